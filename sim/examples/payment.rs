@@ -43,18 +43,18 @@ fn main() -> ExitCode {
     let mut args = std::env::args().skip(1);
     let broken = args.next().as_deref() == Some("broken");
     let seeds = args.next().and_then(|n| n.parse().ok()).unwrap_or(100);
-    explore(0..seeds, |seed| workflow(seed, broken))
+    explore(0..seeds, |seed| simulate_payments(seed, broken))
 }
 
-fn workflow(seed: u64, broken: bool) -> Result<(), Failure> {
+fn simulate_payments(seed: u64, broken: bool) -> Result<(), Failure> {
     let bank = Bank::default();
     let charges = Rc::clone(&bank);
     Simulation::new(seed)
         .nodes(3)
         .faults(&[Kind::Crash, Kind::Partition], Duration::from_secs(15))
-        .program("shop", move |context| shop(context, broken))
+        .program("shop", move |context| run_shop(context, broken))
         .program("cashier", move |context| {
-            cashier(context, Rc::clone(&charges))
+            run_cashier(context, Rc::clone(&charges))
         })
         .run()?;
     for (order, times) in bank.borrow().iter() {
@@ -69,7 +69,7 @@ fn workflow(seed: u64, broken: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn shop(context: Context, broken: bool) -> Result<(), Error> {
+async fn run_shop(context: Context, broken: bool) -> Result<(), Error> {
     let client = context.client(WAIT_TIMEOUT)?;
     retry_until_ok(|| async {
         client
@@ -117,7 +117,7 @@ async fn send_in_session(client: &Client) -> Result<u64, Error> {
 }
 
 /// Charges orders until all are charged and the queue is empty.
-async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
+async fn run_cashier(context: Context, bank: Bank) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(10))?;
     let mut charged = BTreeMap::new();
     retry_until_ok(|| async {

@@ -45,15 +45,15 @@ fn main() -> ExitCode {
     let mut args = std::env::args().skip(1);
     let broken = args.next().as_deref() == Some("broken");
     let seeds = args.next().and_then(|n| n.parse().ok()).unwrap_or(100);
-    explore(0..seeds, |seed| saga(seed, broken))
+    explore(0..seeds, |seed| simulate_saga(seed, broken))
 }
 
-fn saga(seed: u64, broken: bool) -> Result<(), Failure> {
+fn simulate_saga(seed: u64, broken: bool) -> Result<(), Failure> {
     let faults = [Kind::Crash, Kind::Partition, Kind::Pause, Kind::Loss];
     let mut simulation = Simulation::new(seed)
         .nodes(3)
         .faults(&faults, Duration::from_secs(20))
-        .program("shop", shop)
+        .program("shop", run_shop)
         .program("auditor", audit);
     for worker in 0..WORKERS {
         let work = move |context| work(context, broken);
@@ -74,7 +74,7 @@ async fn set_up(client: &Client) {
 }
 
 /// Publishes orders to the first queue. The producer session reports how many are already stored.
-async fn shop(context: Context) -> Result<(), Error> {
+async fn run_shop(context: Context) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(5))?;
     set_up(&client).await;
     // A failed precondition means that an earlier attempt already created the stock.

@@ -89,7 +89,7 @@ impl Operator {
                 book: book.clone(),
                 history: Rc::clone(&history),
             };
-            take_jobs(context, Rc::clone(&waiting))
+            run_queued_jobs(context, Rc::clone(&waiting))
         });
         world.start_client(id);
         operator
@@ -122,7 +122,7 @@ impl Operator {
     }
 
     /// Begins or ends an operator action from the fault plan.
-    pub(crate) fn act(
+    pub(crate) fn begin_or_end_action(
         &self,
         Request {
             action,
@@ -193,8 +193,8 @@ impl Operator {
     fn split(&self, rng: &mut Rng, world: &World) {
         let catalogue = world.catalogue();
         let mut shards = BTreeMap::<u32, Vec<String>>::new();
-        let partitions =
-            (1..self.layout.partitions).map(|it| format!("{}@{it}", self.layout.home()));
+        let partitions = (1..self.layout.partitions)
+            .map(|it| format!("{}@{it}", self.layout.busiest_namespace()));
         let namespaces = self.layout.namespaces.iter().map(|name| (*name).to_owned());
         for name in namespaces
             .filter(|name| name != "default")
@@ -239,7 +239,7 @@ impl Operator {
         }
     }
 
-    pub(crate) fn finalize(&self) {
+    pub(crate) fn finalize_upgrade(&self) {
         self.add_retried("finalize", async |context| {
             context.client.cluster().raise_version(None).await.map(drop)
         });
@@ -292,7 +292,7 @@ impl Operator {
     }
 
     /// Starts a shard again from the replica that was restored on a node.
-    pub(crate) fn refound(&self, shard: u32, node: String) {
+    pub(crate) fn restart_shard_from_backup(&self, shard: u32, node: String) {
         self.add_retried("refound a shard", async move |context| {
             context.client.cluster().refound_shard(shard, &node).await
         });
@@ -350,7 +350,7 @@ fn has_version_7(world: &World) -> bool {
     world.shard_ids().into_iter().all(has_it)
 }
 
-async fn take_jobs(context: JobContext, waiting: Rc<RefCell<Vec<Job>>>) {
+async fn run_queued_jobs(context: JobContext, waiting: Rc<RefCell<Vec<Job>>>) {
     loop {
         for job in waiting.take() {
             tokio::task::spawn_local(job(context.clone()));
@@ -369,7 +369,7 @@ fn ignore_reason<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Erro
 
 impl JobContext {
     fn home_namespace_client(&self) -> Client {
-        self.client.in_namespace(self.layout.home())
+        self.client.in_namespace(self.layout.busiest_namespace())
     }
 
     async fn retry_until_ok<T>(&self, what: &str, call: impl AsyncFn() -> Result<T, Error>) -> T {
@@ -397,7 +397,7 @@ impl JobContext {
         if layout.partitions > 0 {
             let add = async || {
                 namespaces
-                    .add_partitions(layout.home(), layout.partitions, layout.shards)
+                    .add_partitions(layout.busiest_namespace(), layout.partitions, layout.shards)
                     .await
             };
             self.retry_until_ok("add partitions", add).await;
@@ -477,7 +477,7 @@ impl JobContext {
         if count > self.layout.partitions {
             return;
         }
-        self.book.open().raise_ledger(count);
+        self.book.open().record_ledger_repartition(count);
         let queues = self.home_namespace_client().queues();
         // Remap keys only while the count is still lower. Once it is raised, remapping again would
         // move the right to use local KV keys to the ledger queue.
@@ -497,6 +497,6 @@ impl JobContext {
         self.retry_until_ok("raise the ledger's partition count", raise)
             .await;
         self.book.open().stalled.remove(&RAISE_STALL);
-        self.book.open().raise_ledger(count);
+        self.book.open().record_ledger_repartition(count);
     }
 }

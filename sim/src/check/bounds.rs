@@ -41,7 +41,7 @@ pub(crate) struct Bounds {
 impl Bounds {
     /// The memory limit for a component. `single` is the size of its largest item, which may exceed
     /// the usual budget on its own.
-    fn of(self, component: Component, single: u64) -> u64 {
+    fn limit_for(self, component: Component, single: u64) -> u64 {
         match component {
             // A node has one admission budget for messages, and an equal one for all other
             // requests.
@@ -61,7 +61,7 @@ impl Bounds {
         at: Duration,
         report: &mut Report,
     ) {
-        let bound = self.of(component, held.single);
+        let bound = self.limit_for(component, held.single);
         if held.most > bound {
             let what = format!(
                 "{name}: {} holds {} bytes; the limit is {bound}",

@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    fn store(rows: &[(&'static [u8], &'static [u8])]) -> MemoryStore {
+    fn store_with_rows(rows: &[(&'static [u8], &'static [u8])]) -> MemoryStore {
         rows.iter()
             .map(|(key, value)| (key.to_vec(), Bytes::from_static(value)))
             .collect()
@@ -131,17 +131,23 @@ mod tests {
 
     #[test]
     fn detects_missing_changed_and_extra_rows() {
-        let reference = store(&[(b"a", b"1"), (b"b", b"2")]);
+        let reference = store_with_rows(&[(b"a", b"1"), (b"b", b"2")]);
         let found = |other: MemoryStore| {
             let mut report = Report::default();
             compare_rows(0, &other, &reference, Duration::ZERO, &mut report);
             report.violation_count()
         };
         assert_eq!(found(reference.clone()), 0);
-        assert_eq!(found(store(&[(b"a", b"1")])), 1);
-        assert_eq!(found(store(&[(b"a", b"1"), (b"b", b"3")])), 1);
-        assert_eq!(found(store(&[(b"a", b"1"), (b"b", b"2"), (b"c", b"3")])), 1);
-        assert_eq!(found(store(&[(b"a", b"1"), (b"aa", b""), (b"b", b"2")])), 1);
+        assert_eq!(found(store_with_rows(&[(b"a", b"1")])), 1);
+        assert_eq!(found(store_with_rows(&[(b"a", b"1"), (b"b", b"3")])), 1);
+        assert_eq!(
+            found(store_with_rows(&[(b"a", b"1"), (b"b", b"2"), (b"c", b"3")])),
+            1
+        );
+        assert_eq!(
+            found(store_with_rows(&[(b"a", b"1"), (b"aa", b""), (b"b", b"2")])),
+            1
+        );
     }
 
     #[test]

@@ -105,7 +105,14 @@ pub(super) fn counts_by_check(past: &HistoryIndex<'_>) -> Counts {
         let sends = queue.sends.len();
         let deliveries = queue.deliveries.len();
         add("B1", deliveries);
-        add("B2", if queue.drained().is_some() { sends } else { 0 });
+        add(
+            "B2",
+            if queue.drained_at_event().is_some() {
+                sends
+            } else {
+                0
+            },
+        );
         add("B3", sends);
         add("B4", deliveries);
         add("B5", sends);
@@ -189,7 +196,7 @@ mod tests {
             story.published(1, n, n);
             story.delivered(5, n, n, 1, n);
             story.acked(5, n, n);
-            story.did(
+            story.record_completed_call(
                 1,
                 Call::OpenProducer {
                     session: "s".into(),

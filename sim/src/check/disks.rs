@@ -88,7 +88,7 @@ impl Disks {
             term: shard.leadership.borrow().term,
             life: host.start_count(),
         };
-        let heartbeat = Duration::from_millis(host.raft().heartbeat_ms);
+        let heartbeat = Duration::from_millis(host.raft_settings().heartbeat_ms);
         let calm = world.net.is_healthy_between_nodes(heartbeat)
             && world.nodes.iter().all(|node| node.is_running());
         let now = world.elapsed();
@@ -100,7 +100,7 @@ impl Disks {
             + if is_low_on_space(leader) {
                 Duration::ZERO
             } else {
-                host.raft().log_stall_after
+                host.raft_settings().log_stall_after
             };
         if lasts > patience {
             let what = format!(
@@ -140,7 +140,7 @@ impl Disks {
         let Hosted { host, shard, .. } = leader;
         let log = shard.replica.log();
         let state = shard.state();
-        let bound = host.raft().log_bytes_max;
+        let bound = host.raft_settings().log_bytes_max;
         let purged = log.purged().map(|id| id.index);
         let stands = std::mem::replace(&mut self.purged, purged) == purged;
         // Find the index up to which the log must be purged to fit within its allowed size.

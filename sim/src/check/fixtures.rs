@@ -75,7 +75,7 @@ impl HistoryBuilder {
         self.push(actor, What::Return(id, answer));
     }
 
-    pub(super) fn did(&mut self, actor: u32, call: Call, answer: Answer) {
+    pub(super) fn record_completed_call(&mut self, actor: u32, call: Call, answer: Answer) {
         let id = self.invoke(actor, call);
         self.answer(actor, id, answer);
     }
@@ -91,11 +91,11 @@ impl HistoryBuilder {
             created: true,
             ..CreatedQueue::default()
         };
-        self.did(0, call, Answer::Created(Box::new(answer)));
+        self.record_completed_call(0, call, Answer::Created(Box::new(answer)));
     }
 
     pub(super) fn delete(&mut self) {
-        self.did(
+        self.record_completed_call(
             0,
             Call::DeleteQueue {
                 queue: self.queue.into(),
@@ -164,7 +164,7 @@ impl HistoryBuilder {
         how: How,
         answer: Answer,
     ) {
-        self.did(
+        self.record_completed_call(
             actor,
             Call::Settle {
                 queue: self.queue.into(),
@@ -202,7 +202,7 @@ impl HistoryBuilder {
             count: 0,
             state: None,
         };
-        self.did(
+        self.record_completed_call(
             9,
             call,
             Answer::Peeked(Peeked {
@@ -213,7 +213,7 @@ impl HistoryBuilder {
     }
 
     pub(super) fn redriven(&mut self) {
-        self.did(
+        self.record_completed_call(
             9,
             Call::Manage {
                 queue: self.queue.into(),
@@ -224,7 +224,7 @@ impl HistoryBuilder {
     }
 
     pub(super) fn stat(&mut self, stat: QueueStat) {
-        self.did(
+        self.record_completed_call(
             9,
             Call::Stat {
                 queue: self.queue.into(),
@@ -241,7 +241,10 @@ impl HistoryBuilder {
     }
 
     /// Runs a check on the history and returns its violations.
-    pub(super) fn found(&self, check: impl FnOnce(&HistoryIndex<'_>, &mut Report)) -> Vec<String> {
+    pub(super) fn run_check(
+        &self,
+        check: impl FnOnce(&HistoryIndex<'_>, &mut Report),
+    ) -> Vec<String> {
         let mut report = Report::default();
         check(&HistoryIndex::of(&self.events), &mut report);
         report

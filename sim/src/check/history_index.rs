@@ -118,7 +118,7 @@ impl QueueHistory<'_> {
 
     /// The history index of the first statistics response that shows the queue empty after its last
     /// confirmed publish.
-    pub(super) fn drained(&self) -> Option<usize> {
+    pub(super) fn drained_at_event(&self) -> Option<usize> {
         let last = self
             .sends
             .iter()
@@ -254,8 +254,8 @@ impl<'a> HistoryIndex<'a> {
                 }
                 _ => {}
             }
-            queue.sends.extend(send(op));
-            queue.settles.extend(settle(op));
+            queue.sends.extend(send_of(op));
+            queue.settles.extend(settle_of(op));
         }
         for delivery in &self.deliveries {
             queue_entry(&mut queues, delivery.queue)
@@ -454,7 +454,7 @@ pub(super) fn settle_outcome(answer: Option<&Answer>) -> Fate {
     }
 }
 
-fn send<'a>(op: &Op<'a>) -> Option<Send<'a>> {
+fn send_of<'a>(op: &Op<'a>) -> Option<Send<'a>> {
     let Call::Publish {
         session,
         body,
@@ -483,7 +483,7 @@ fn send<'a>(op: &Op<'a>) -> Option<Send<'a>> {
     })
 }
 
-fn settle(op: &Op<'_>) -> Option<Settle> {
+fn settle_of(op: &Op<'_>) -> Option<Settle> {
     let Call::Settle {
         position,
         token,

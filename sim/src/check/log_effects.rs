@@ -314,7 +314,7 @@ impl LogEffects {
                 })
             }
             Ok(_) => Err("NO_TRANSACTION"),
-            Err(refusal) => Err(reason(refusal)),
+            Err(refusal) => Err(reason_code(refusal)),
         };
         self.transacts
             .entry(number)
@@ -361,9 +361,9 @@ impl LogEffects {
                         })
                 }
                 Ok(_) => Err("NOT_A_RECEIPT"),
-                Err(refusal) => Err(reason(refusal)),
+                Err(refusal) => Err(reason_code(refusal)),
             };
-            let Some((number, length)) = body(&bytes) else {
+            let Some((number, length)) = body_number_and_len(&bytes) else {
                 continue;
             };
             let queue = command.queue.clone();
@@ -389,7 +389,7 @@ impl LogEffects {
                 for position in (part.first_position..).take(part.count as usize) {
                     refusals
                         .entry(position)
-                        .or_insert_with(|| (0, reason(&part.refusal)))
+                        .or_insert_with(|| (0, reason_code(&part.refusal)))
                         .0 += 1;
                 }
             }
@@ -406,7 +406,7 @@ impl LogEffects {
                 let position = range.first_position + at;
                 let token = range.first_token + at;
                 let refusal = match (outcome, refusals.get(&position)) {
-                    (Err(refusal), _) => Some(Some(reason(refusal))),
+                    (Err(refusal), _) => Some(Some(reason_code(refusal))),
                     (Ok(_), None) => Some(None),
                     (Ok(_), Some((count, reason))) if *count >= named(position) => {
                         Some(Some(*reason))
@@ -443,7 +443,7 @@ impl LogEffects {
             let attempt = lease.attempt;
             let message = queue.and_then(|queue| queue.find(position));
             let body = message
-                .and_then(|message| body(&message.bytes))
+                .and_then(|message| body_number_and_len(&message.bytes))
                 .map(|(number, _)| number);
             let lasts_ms = lease.deadline_ms.saturating_sub(naive.now_ms);
             let leased = Leased {
@@ -483,14 +483,14 @@ impl LogEffects {
 
 /// The number at the start of a message's body and the body's length, or `None` if it has no
 /// number.
-pub(super) fn body(encoded: &Bytes) -> Option<(u64, usize)> {
+pub(super) fn body_number_and_len(encoded: &Bytes) -> Option<(u64, usize)> {
     let body = Message::decode(encoded.clone()).ok()?.body;
     let number = body.first_chunk::<8>()?;
     Some((u64::from_le_bytes(*number), body.len()))
 }
 
 /// The reason code that clients receive for a refusal.
-pub(super) fn reason(refusal: &Refusal) -> &'static str {
+pub(super) fn reason_code(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::Invalid { .. } => "INVALID",
         Refusal::UnknownNamespace(_) => "UNKNOWN_NAMESPACE",

@@ -22,7 +22,7 @@ impl Checker {
             let lost_at = self
                 .groups
                 .values()
-                .filter(|group| group.holds(site))
+                .filter(|group| group.has_stored_site(site))
                 .find_map(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
@@ -65,7 +65,7 @@ impl Checker {
         {
             let GroupLog { log, replay, .. } = group;
             let mut reads = Vec::new();
-            for (site, past) in pasts.iter().filter(|(site, _)| group.holds(site)) {
+            for (site, past) in pasts.iter().filter(|(site, _)| group.has_stored_site(site)) {
                 let first_shard = self.moved.get(*site).map(|(shard, _)| *shard);
                 if first_shard.is_some_and(|shard| shard != replay.shard) {
                     continue;
@@ -129,7 +129,7 @@ impl GroupLog {
     }
 
     /// Whether this group has stored the namespace or partition.
-    fn holds(&self, site: &str) -> bool {
+    fn has_stored_site(&self, site: &str) -> bool {
         self.replay.facts.contains_key(site)
     }
 }

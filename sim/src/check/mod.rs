@@ -228,7 +228,7 @@ impl Checker {
             // same tick in which the source releases the namespaces.
             for (source, one) in released.extract_if(.., |(_, it)| it.split.target == shard) {
                 transfers.extend(one.split.names().map(|name| (name.to_owned(), source, id)));
-                group.replay.receive(one, at, &mut self.report);
+                group.replay.check_split_import(one, at, &mut self.report);
             }
             movements.extend(
                 group

@@ -52,7 +52,7 @@ pub(super) struct Relays {
     pub(super) taken: u64,
 }
 
-fn trips(number: u64, parcel: &Parcel) -> impl Iterator<Item = (Trip, &Bytes)> {
+fn relayed_messages(number: u64, parcel: &Parcel) -> impl Iterator<Item = (Trip, &Bytes)> {
     let way = &parcel.way;
     let trip = |number, target| Trip {
         namespace: way.namespace.clone(),
@@ -92,16 +92,16 @@ impl Relays {
             Movement::Trimmed { .. } => 2,
         });
         for (place, movement) in movements {
-            if let Err(what) = self.follow(place, movement) {
+            if let Err(what) = self.record_movement(place, movement) {
                 report.safety("P1", ONCE, at, what);
             }
         }
     }
 
-    fn follow(&mut self, place: Place, movement: Movement) -> Result<(), String> {
+    fn record_movement(&mut self, place: Place, movement: Movement) -> Result<(), String> {
         match movement {
             Movement::Sent { number, parcel } => {
-                for (trip, message) in trips(number, &parcel) {
+                for (trip, message) in relayed_messages(number, &parcel) {
                     let message = message.clone();
                     self.trips.insert(
                         trip,
@@ -146,7 +146,7 @@ impl Relays {
                 self.taken += 1;
             }
             Movement::Trimmed { number, parcel } => {
-                for (trip, _) in trips(number, &parcel) {
+                for (trip, _) in relayed_messages(number, &parcel) {
                     let is_lost = self.is_lost(&trip.namespace, trip.target);
                     let Some(stops) = self.trips.get_mut(&trip).filter(|_| !is_lost) else {
                         continue;
@@ -305,7 +305,7 @@ mod tests {
         )
     }
 
-    fn follow(movements: Vec<(Place, Movement)>) -> (Relays, u64) {
+    fn check_movements(movements: Vec<(Place, Movement)>) -> (Relays, u64) {
         let mut relays = Relays::default();
         let mut report = Report::default();
         relays.add(movements, Duration::ZERO, &mut report);
@@ -315,7 +315,7 @@ mod tests {
     #[test]
     fn detects_a_relayed_message_that_is_lost_repeated_or_changed() {
         assert_eq!(
-            follow(vec![
+            check_movements(vec![
                 trimmed_movement(),
                 taken_movement("a"),
                 sent_movement()
@@ -323,9 +323,12 @@ mod tests {
             .1,
             0
         );
-        assert_eq!(follow(vec![sent_movement(), trimmed_movement()]).1, 1);
         assert_eq!(
-            follow(vec![
+            check_movements(vec![sent_movement(), trimmed_movement()]).1,
+            1
+        );
+        assert_eq!(
+            check_movements(vec![
                 sent_movement(),
                 taken_movement("a"),
                 taken_movement("a")
@@ -333,12 +336,15 @@ mod tests {
             .1,
             1
         );
-        assert_eq!(follow(vec![sent_movement(), taken_movement("b")]).1, 1);
+        assert_eq!(
+            check_movements(vec![sent_movement(), taken_movement("b")]).1,
+            1
+        );
     }
 
     #[test]
     fn detects_a_backup_that_cuts_through_a_relay() {
-        let (relays, _) = follow(vec![
+        let (relays, _) = check_movements(vec![
             sent_movement(),
             taken_movement("a"),
             trimmed_movement(),

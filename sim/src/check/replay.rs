@@ -68,7 +68,7 @@ pub(super) struct Released {
     model: Box<Naive>,
 }
 
-fn is_release(batch: &Batch) -> bool {
+fn releases_split_namespaces(batch: &Batch) -> bool {
     let mut ops = batch.commands.iter().flat_map(|command| &command.op);
     ops.any(|op| matches!(op, Op::EndSplit(it) if it.outcome.imports > 0))
 }
@@ -76,7 +76,12 @@ fn is_release(batch: &Batch) -> bool {
 impl Replay {
     /// Checks that this shard, the target of a split, has imported exactly the rows that the source
     /// shard released. Then passes the moved namespaces to this shard's reference model.
-    pub(super) fn receive(&mut self, released: Released, at: Duration, report: &mut Report) {
+    pub(super) fn check_split_import(
+        &mut self,
+        released: Released,
+        at: Duration,
+        report: &mut Report,
+    ) {
         if let Err(problem) = check::check_import(&released.rows, &self.store, &released.split) {
             report.safety("P10", "split", at, problem);
         }
@@ -152,7 +157,7 @@ impl Replay {
         let batch = versions::read(NEXT, bytes);
         let before_release = batch
             .as_ref()
-            .is_ok_and(is_release)
+            .is_ok_and(releases_split_namespaces)
             .then(|| self.store.clone());
         let applied = match apply_as(NEXT, &mut self.store, bytes) {
             Ok(applied) => applied,
@@ -217,10 +222,10 @@ impl Replay {
         if hints != Hints::default() {
             self.hints.insert(index, hints);
         }
-        self.add_facts(index, &batch, &answers);
+        self.index_effects(index, &batch, &answers);
     }
 
-    fn add_facts(&mut self, index: u64, batch: &Batch, answers: &[Outcome]) {
+    fn index_effects(&mut self, index: u64, batch: &Batch, answers: &[Outcome]) {
         let default = (self.shard == 0).then_some("default");
         for name in self.naive.spaces.keys().map(String::as_str).chain(default) {
             if !self.facts.contains_key(name) {

@@ -53,7 +53,7 @@ struct Recipe {
 
 impl Recipe {
     /// The bug's recipe in `mutants.txt`; `None` for bugs that drills or scripted tests cover.
-    fn recorded(bug: Bug) -> Option<Self> {
+    fn from_mutants_file(bug: Bug) -> Option<Self> {
         include_str!("../../mutants.txt").lines().find_map(|line| {
             let mut words = line.split_whitespace();
             words.next().filter(|name| *name == bug.name())?;
@@ -73,7 +73,7 @@ impl Recipe {
             seconds: 30,
             profile: String::new(),
         };
-        let mut recipe = Self::recorded(bug).unwrap_or_else(random);
+        let mut recipe = Self::from_mutants_file(bug).unwrap_or_else(random);
         if let Some(profile) = &args.profile {
             recipe.checks = Vec::new();
             recipe.profile = profile.text.clone();
@@ -117,7 +117,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     let recorded = Bug::ALL
         .iter()
         .copied()
-        .filter(|bug| Recipe::recorded(*bug).is_some());
+        .filter(|bug| Recipe::from_mutants_file(*bug).is_some());
     let bugs = if args.bugs.is_empty() {
         recorded.collect()
     } else {

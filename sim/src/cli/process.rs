@@ -114,7 +114,7 @@ impl Running {
         self.child.try_wait()
     }
 
-    pub(super) fn conclude(self, status: ExitStatus) -> TaskResult {
+    pub(super) fn collect_result(self, status: ExitStatus) -> TaskResult {
         let output = std::fs::read_to_string(&self.task.output).unwrap_or_default();
         let _ = std::fs::remove_file(&self.task.output); // a leftover file is harmless
         let _ = std::fs::remove_dir_all(self.task.dir());
@@ -182,7 +182,7 @@ pub(super) fn run_all(
         let mut i = 0;
         while i < running.len() {
             match running[i].poll()? {
-                Some(status) => go_on &= wanted(running.swap_remove(i).conclude(status)),
+                Some(status) => go_on &= wanted(running.swap_remove(i).collect_result(status)),
                 None => i += 1,
             }
         }

@@ -109,12 +109,12 @@ pub(super) fn run(args: Args) -> ExitCode {
         Ok(finished) => finished,
         Err(e) => return fail(e),
     };
-    report(&args, &finished);
+    print_report(&args, &finished);
     let _ = std::fs::remove_dir_all(&dir); // any leftovers are small and in memory
     ExitCode::from(finished.summary.verdict.exit_code())
 }
 
-fn report(args: &Args, finished: &Finished) {
+fn print_report(args: &Args, finished: &Finished) {
     let summary = &finished.summary;
     if args.history || !finished.violations.is_empty() || summary.reason.is_some() {
         println!("{}", finished.plan);

@@ -119,7 +119,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     if !totals.idle.is_empty() {
         worst = worst.max(Verdict::Unjudged);
     }
-    report(&args, &totals);
+    print_report(&args, &totals);
     ExitCode::from(worst.exit_code())
 }
 
@@ -206,7 +206,7 @@ fn print_progress(args: &Args, totals: &Totals) {
     }
 }
 
-fn report(args: &Args, totals: &Totals) {
+fn print_report(args: &Args, totals: &Totals) {
     if args.json {
         match serde_json::to_string(totals) {
             Ok(json) => println!("{json}"),

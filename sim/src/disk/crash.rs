@@ -46,7 +46,7 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn add_directory(&mut self, inode: Inode, live: &Path, below: &Path) -> io::Result<()> {
-        let now = list(live).unwrap_or_default();
+        let now = list_entries(live).unwrap_or_default();
         for (name, inode) in self.surviving_entries(inode, now) {
             // Skip lock files: no process has the files open after a crash.
             if name == "lock.mdb" || name == "LOCK" {
@@ -55,7 +55,7 @@ impl Walk<'_> {
             let live = live.join(&name);
             let path = below.join(&name);
             let is_dir = self.medium.names.contains_key(&inode)
-                || live.is_dir() && ino(&live) == Some(inode);
+                || live.is_dir() && inode_of(&live) == Some(inode);
             if is_dir {
                 self.image.dirs.push(path.clone());
                 self.add_directory(inode, &live, &path)?;
@@ -89,7 +89,7 @@ impl Walk<'_> {
             return Ok(Saved::default()); // the file was never written
         };
         let durable = match self.loss {
-            Loss::Nothing if ino(live) == Some(inode) => {
+            Loss::Nothing if inode_of(live) == Some(inode) => {
                 return Ok(Saved {
                     visible: read(live, content.extent)?,
                     content: content.clone(),
@@ -105,11 +105,11 @@ impl Walk<'_> {
     }
 }
 
-fn ino(path: &Path) -> Option<Inode> {
+fn inode_of(path: &Path) -> Option<Inode> {
     Some(fs::symlink_metadata(path).ok()?.ino())
 }
 
-pub(super) fn list(dir: &Path) -> io::Result<BTreeMap<OsString, Inode>> {
+pub(super) fn list_entries(dir: &Path) -> io::Result<BTreeMap<OsString, Inode>> {
     let mut names = BTreeMap::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -19,7 +19,7 @@ impl Failure {
     /// Whether the failure happens at the next disk operation, given that `ops` have completed.
     /// Half of the torn-write failures wait for a log batch, because batches are almost the only
     /// synchronous writes and a random operation would rarely be one.
-    pub(super) fn is_at(self, ops: u64, is_batch: bool) -> bool {
+    pub(super) fn is_due_at(self, ops: u64, is_batch: bool) -> bool {
         let waits = self.loss == Loss::Torn && self.op.is_multiple_of(2) && !is_batch;
         !self.after && ops >= self.op && !waits
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::content::{Change, Content, SECTOR};
-use super::crash::{self, Inode, Synced, list};
+use super::crash::{self, Inode, Synced, list_entries};
 use super::fault_settings::{BATCH, BLOCK, DiskFaults, Failure};
 use super::{Image, Loss, Space, Work, image, pages, path_of};
 use crate::seed::Rng;
@@ -70,7 +70,7 @@ impl Medium {
 
     /// Registers a directory's contents as durable, except for files that are already tracked.
     fn register_existing(&mut self, dir: &Path) -> io::Result<()> {
-        let names = list(dir)?;
+        let names = list_entries(dir)?;
         for name in names.keys() {
             let path = dir.join(name);
             let meta = fs::symlink_metadata(&path)?;
@@ -101,7 +101,7 @@ impl Medium {
 
     fn before_write(&mut self, is_batch: bool) -> Result<(), c_int> {
         if let Some(failure) = self.trouble.failure
-            && failure.is_at(self.ops(), is_batch)
+            && failure.is_due_at(self.ops(), is_batch)
         {
             self.lose_power(failure.loss);
         }
@@ -215,8 +215,8 @@ impl Medium {
 
     /// Makes a directory's entries durable. A subdirectory stays a directory, even if it is removed
     /// before its own sync and reappears after a power failure.
-    fn sync_names(&mut self, dir: &Path, number: Inode) {
-        let Ok(names) = list(dir) else { return };
+    fn sync_directory_entries(&mut self, dir: &Path, number: Inode) {
+        let Ok(names) = list_entries(dir) else { return };
         for (name, &inode) in names.iter().filter(|(name, _)| dir.join(name).is_dir()) {
             if self.files.contains_key(&inode) {
                 self.renumber(Some(name), inode);
@@ -240,8 +240,8 @@ impl Medium {
             "a batch of {} bytes at {offset} is not aligned",
             bytes.len()
         );
-        if through && self.tears_next(is_batch) {
-            self.tear(fd, bytes, offset);
+        if through && self.will_tear_next_write(is_batch) {
+            self.tear_write(fd, bytes, offset);
         }
         self.before_write(is_batch)?;
         self.work.writes += 1;
@@ -289,15 +289,16 @@ impl Medium {
     }
 
     /// Whether the power fails in the middle of this write.
-    fn tears_next(&self, is_batch: bool) -> bool {
-        let fails =
-            |failure: Failure| failure.loss == Loss::Torn && failure.is_at(self.ops(), is_batch);
+    fn will_tear_next_write(&self, is_batch: bool) -> bool {
+        let fails = |failure: Failure| {
+            failure.loss == Loss::Torn && failure.is_due_at(self.ops(), is_batch)
+        };
         !self.is_dead() && self.trouble.failure.is_some_and(fails)
     }
 
     /// Tears a synchronous write during a power failure. Any of its sectors within the file's
     /// durable length may survive.
-    fn tear(&mut self, fd: c_int, bytes: &[u8], offset: u64) {
+    fn tear_write(&mut self, fd: c_int, bytes: &[u8], offset: u64) {
         let Some(stat) = stat(fd) else { return };
         let content = self.content(fd, &stat);
         let whole = content
@@ -416,7 +417,7 @@ impl Medium {
                 return Err(libc::EIO);
             }
             if let Some(dir) = path_of(fd) {
-                self.sync_names(&dir, stat.st_ino);
+                self.sync_directory_entries(&dir, stat.st_ino);
             }
         } else {
             let content = self.content(fd, &stat);

@@ -38,7 +38,7 @@ struct Node {
     key: Range<usize>,
 }
 
-fn nodes(page: &[u8]) -> impl Iterator<Item = (Node, u64)> + '_ {
+fn page_nodes(page: &[u8]) -> impl Iterator<Item = (Node, u64)> + '_ {
     let count = u16_at(page, 12).map_or(0, |lower| (lower as usize).saturating_sub(HEADER) / 2);
     (0..count).filter_map(move |i| {
         let at = u16_at(page, HEADER + 2 * i)? as usize;
@@ -72,12 +72,12 @@ pub(crate) fn values(file: &[u8]) -> Vec<Range<usize>> {
     let meta = if txn(0) > txn(1) { 0 } else { 1 };
     let mut found = Vec::new();
     if let Some(root) = u64_at(file, meta * PAGE + MAIN_TREE + TREE_ROOT) {
-        walk(file, root, 0, &mut found);
+        collect_value_ranges(file, root, 0, &mut found);
     }
     found
 }
 
-fn walk(file: &[u8], number: u64, depth: usize, found: &mut Vec<Range<usize>>) {
+fn collect_value_ranges(file: &[u8], number: u64, depth: usize, found: &mut Vec<Range<usize>>) {
     let Some(from) = usize::try_from(number)
         .ok()
         .and_then(|n| n.checked_mul(PAGE))
@@ -92,13 +92,15 @@ fn walk(file: &[u8], number: u64, depth: usize, found: &mut Vec<Range<usize>>) {
     };
     let flags = u16_at(page, 10).unwrap_or(0);
     if flags & BRANCH != 0 {
-        nodes(page).for_each(|(_, child)| walk(file, child & 0xFFFF_FFFF_FFFF, depth + 1, found));
+        page_nodes(page).for_each(|(_, child)| {
+            collect_value_ranges(file, child & 0xFFFF_FFFF_FFFF, depth + 1, found)
+        });
     } else if flags & LEAF != 0 {
-        for (node, _) in nodes(page) {
+        for (node, _) in page_nodes(page) {
             match node.flags & (BIG | TREE) {
                 TREE if node.len == TREE_BYTES => {
                     if let Some(root) = u64_at(page, node.data.start + TREE_ROOT) {
-                        walk(file, root, depth + 1, found);
+                        collect_value_ranges(file, root, depth + 1, found);
                     }
                 }
                 BIG => {
@@ -139,7 +141,7 @@ pub(super) fn values_in_write(bytes: &[u8]) -> Vec<Range<usize>> {
     if flags & LEAF == 0 || bytes.len() != PAGE {
         return Vec::new();
     }
-    let values = nodes(bytes).filter(|(node, _)| {
+    let values = page_nodes(bytes).filter(|(node, _)| {
         let is_list = node.key.len() == 8
             && u64_at(bytes, node.data.start)
                 .is_some_and(|n| (n as usize + 1).saturating_mul(8) == node.len);

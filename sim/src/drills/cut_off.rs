@@ -55,14 +55,14 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     });
     stage.until("a consumer attaches", |_| step.get() == Step::Attached)?;
     let leader = stage.leader()?;
-    without_peers(stage, &[leader], |stage| {
+    run_with_nodes_isolated(stage, &[leader], |stage| {
         step.set(Step::Isolated);
         stage.wait(MOVE_TIMEOUT)?;
         let has_moved = step.get() == Step::Received;
         has_moved.ok_or("the consumer stayed with a leader that had lost its peers".into())
     })?;
     stage.wait(MOVE_TIMEOUT)?;
-    without_peers(stage, &Vec::from_iter(NODES), |stage| stage.wait(OUTAGE))?;
+    run_with_nodes_isolated(stage, &Vec::from_iter(NODES), |stage| stage.wait(OUTAGE))?;
     stage.wait(MOVE_TIMEOUT)?;
     step.set(Step::Healed);
     stage.until("the acknowledgement", |_| step.get() == Step::Acknowledged)?;
@@ -71,7 +71,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 }
 
 /// Runs `work` while the given nodes reach no other node.
-fn without_peers(
+fn run_with_nodes_isolated(
     stage: &mut Stage,
     nodes: &[usize],
     work: impl FnOnce(&mut Stage) -> Outcome,

@@ -30,11 +30,11 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             measure_failover(stage, |stage, node| stage.world.nodes[node].ask_to_stop())?;
         check_within(FAST_FAILOVER_MAX, receipt, "a receipt after a planned stop")?;
     }
-    producer_after_silence(stage)
+    check_producer_leaves_silent_leader(stage)
 }
 
 /// Checks that a producer's stream notices a silent leader by itself, and finds the next one.
-fn producer_after_silence(stage: &mut Stage) -> Outcome {
+fn check_producer_leaves_silent_leader(stage: &mut Stage) -> Outcome {
     stage.operator_call("create a queue", async |client| {
         client
             .queues()

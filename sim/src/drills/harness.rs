@@ -122,7 +122,7 @@ impl Stage {
             nodes: NODES.len() + shape.data_nodes,
             voters_max: shape.is_sharded.then_some(NODES.len()),
             keeps_voters: shape.keeps_voters,
-            ..plan.world(dir, 2)
+            ..plan.world_options(dir, 2)
         });
         let first = Versions {
             reads_to: shape.format,

@@ -30,7 +30,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let confirmed = Confirmed::default();
     for racer in 0..RACERS {
         let confirmed = confirmed.clone();
-        stage.add_load(move |client| race(client, racer, confirmed.clone()));
+        stage.add_load(move |client| register_racing_schemas(client, racer, confirmed.clone()));
     }
     for loss in [Loss::Nothing, Loss::Unsynced, Loss::Nothing] {
         let goal = confirmed.borrow().len() + 10;
@@ -44,12 +44,12 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         find_problem(client, confirmed.clone())
     })?;
     problem.map_or(Ok(()), Err)?;
-    change_rules(stage)
+    toggle_schema_under_load(stage)
 }
 
 /// Switches a queue's schema on and off while clients publish invalid messages. The schema is set
 /// together with a 1 ms TTL, so a message that wrongly passes it shows up as expired.
-fn change_rules(stage: &mut Stage) -> Outcome {
+fn toggle_schema_under_load(stage: &mut Stage) -> Outcome {
     let id = stage.operator_call("create a queue", async |client| {
         client
             .queues()
@@ -123,7 +123,7 @@ fn schema(racer: u64, nth: u64) -> Schema {
     )
 }
 
-async fn race(client: Client, racer: u64, confirmed: Confirmed) {
+async fn register_racing_schemas(client: Client, racer: u64, confirmed: Confirmed) {
     let schemas = client.schemas();
     for nth in 0..40 {
         let schema = schema(racer, nth);

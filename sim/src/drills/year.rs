@@ -39,7 +39,7 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
         stage.work(ORDERS_A_DAY)?;
         stage
             .operator_call("run the daily tasks", move |client| {
-                daily_tasks(client, day)
+                run_daily_tasks(client, day)
             })?
             .map_err(|e| format!("day {day}: {e}"))?;
         if day % MONTH_DAYS == 0 {
@@ -89,7 +89,7 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
 
 /// Publishes a delayed reminder and an expiring note, consumes the reminder that is due, and counts
 /// how many of each remain.
-async fn daily_tasks(client: Client, day: u64) -> Result<Outcome, Error> {
+async fn run_daily_tasks(client: Client, day: u64) -> Result<Outcome, Error> {
     let reminders = client.raw_queue("reminders");
     let note = format!("note/{day}");
     let kept = DAY * KEPT_DAYS as u32 - DAY / 2;

@@ -82,7 +82,7 @@ impl Ill {
     }
 
     /// Describes how the observations violate the scenario's expectation, if they do.
-    fn problem(self, world: &World, seen: &Observations) -> Option<String> {
+    fn find_problem(self, world: &World, seen: &Observations) -> Option<String> {
         let Observations {
             led,
             most,
@@ -168,7 +168,7 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     plan.thin_disks.clear();
     plan.raft.log_bytes_max = LOG_BYTES_MAX;
     plan.raft.log_stall_after = STALL;
-    let mut world = World::new(&plan.world(dir, 1));
+    let mut world = World::new(&plan.world_options(dir, 1));
     let bugs = unseen.then(|| ill.bug()).into_iter().collect();
     let points = Points::with_bugs(1, false, bugs, || 1, |_, _| {});
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
@@ -227,5 +227,5 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
         seen.most >> 10,
         left >> 10
     );
-    ill.problem(&world, &seen).map_or(Ok(summary), Err)
+    ill.find_problem(&world, &seen).map_or(Ok(summary), Err)
 }

@@ -69,7 +69,7 @@ fn is_stopped(world: &World, node: usize) -> bool {
 pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
     let plan = Plan::of_kinds(1, 3, &[] as &[Kind], Duration::ZERO);
-    let mut world = World::new(&plan.world(dir, 1));
+    let mut world = World::new(&plan.world_options(dir, 1));
     let astray = Rc::new(Cell::new(None));
     let who = Rc::clone(&astray);
     let hosts = world.nodes.clone();

@@ -324,7 +324,12 @@ impl Faults {
     /// every node that can recover.
     pub(crate) fn heal(&mut self, world: &mut World, history: &History) {
         history.note("all faults end");
-        let is_stranded = Vec::from_iter(world.nodes.iter().map(|node| node.is_stranded()));
+        let is_stranded = Vec::from_iter(
+            world
+                .nodes
+                .iter()
+                .map(|node| node.has_only_stale_peer_addresses()),
+        );
         self.end(world, history, |_| true);
         for node in (0..world.nodes.len()).filter(|node| is_stranded[*node]) {
             history.note(format!(

@@ -129,7 +129,7 @@ impl Outages {
 
     /// Gives a removed node an empty disk, as its operator would. A node that restarts in a new pod
     /// does that itself.
-    fn empty_if_removed(&self, world: &World, node: usize, history: &History) {
+    fn wipe_disk_if_removed(&self, world: &World, node: usize, history: &History) {
         let host = &world.nodes[node];
         if host.is_in_pods() {
             return;
@@ -150,7 +150,7 @@ impl Outages {
         for node in 0..self.down.len() {
             self.down[node] = 0;
             if !self.may_stay_down(node) {
-                self.empty_if_removed(world, node, history);
+                self.wipe_disk_if_removed(world, node, history);
                 self.start(world, node);
             }
         }
@@ -173,7 +173,7 @@ impl Outages {
             if world.nodes[node].is_up() || self.down[node] > 0 || self.may_stay_down(node) {
                 self.idle[node] = None;
             } else if now >= *self.idle[node].get_or_insert(now) + RESTART_AFTER {
-                self.empty_if_removed(world, node, history);
+                self.wipe_disk_if_removed(world, node, history);
                 self.start(world, node);
             }
         }

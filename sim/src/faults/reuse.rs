@@ -59,7 +59,7 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     plan.raft.log_bytes_max = LOG_BYTES_MAX;
     let mut world = World::new(&WorldOptions {
         rejoin: false,
-        ..plan.world(dir, 1)
+        ..plan.world_options(dir, 1)
     });
     let points = Points::new(1, false, unseen.then_some(bug), || 0, |_, _| {});
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);

@@ -36,7 +36,7 @@ pub fn run(
     interpose::arm(seed).map_err(|e| e.to_string())?;
     let plan = Plan::from_seed(seed, seconds).without(without);
     let history = Rc::new(History::default());
-    let mut world = World::new(&plan.world(dir, 1));
+    let mut world = World::new(&plan.world_options(dir, 1));
     let mut faults = Faults::new(&plan);
     let result = run_phases(&mut world, &mut faults, &plan, &history);
     let nodes: Vec<String> = world

@@ -64,7 +64,7 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     }
     let mut world = World::new(&WorldOptions {
         disk_reserve_bytes: spared.reserve_bytes(),
-        ..plan.world(dir, 1)
+        ..plan.world_options(dir, 1)
     });
     let bug = match spared {
         Spared::Behind => Bug::FullFollowerHurries,
@@ -94,12 +94,16 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     world.start_client(0);
     let led = leader(&world).ok_or("no leader")?;
     match spared {
-        Spared::Behind | Spared::Needed => run_behind(&mut world, led, spared),
-        Spared::NewLeader => run_new_leader(&mut world, led, (led + 1) % 3),
+        Spared::Behind | Spared::Needed => run_lagging_follower_scenario(&mut world, led, spared),
+        Spared::NewLeader => run_new_leader_scenario(&mut world, led, (led + 1) % 3),
     }
 }
 
-fn run_behind(world: &mut World, led: usize, spared: Spared) -> Result<String, String> {
+fn run_lagging_follower_scenario(
+    world: &mut World,
+    led: usize,
+    spared: Spared,
+) -> Result<String, String> {
     let follower = (led + 1) % 3;
     let other = (led + 2) % 3;
     world.crash(follower, Loss::Nothing);
@@ -133,7 +137,11 @@ fn run_behind(world: &mut World, led: usize, spared: Spared) -> Result<String, S
     }
 }
 
-fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
+fn run_new_leader_scenario(
+    world: &mut World,
+    led: usize,
+    follower: usize,
+) -> Result<String, String> {
     let purged = |world: &World| {
         replica(world, follower)
             .and_then(|it| it.log().purged())

@@ -22,7 +22,7 @@ struct ClientState {
     listed: Option<Vec<String>>,
 }
 
-async fn serve(host: Rc<ClientHost>, state: Rc<RefCell<ClientState>>) {
+async fn run_client_commands(host: Rc<ClientHost>, state: Rc<RefCell<ClientState>>) {
     let Ok(client) = host.connect(Duration::from_secs(1)) else {
         return;
     };
@@ -69,11 +69,11 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
         .map(|seed| Plan::from_seed(seed, 1))
         .find(|plan| plan.nodes == 1)
         .ok_or("no plan")?;
-    let mut world = World::new(&plan.world(dir, 1));
+    let mut world = World::new(&plan.world_options(dir, 1));
     let state = Rc::new(RefCell::new(ClientState::default()));
     let client = Rc::clone(&world.clients[0]);
     let at = Rc::clone(&state);
-    world.clients[0].assign(move || serve(Rc::clone(&client), Rc::clone(&at)));
+    world.clients[0].assign(move || run_client_commands(Rc::clone(&client), Rc::clone(&at)));
     world.start_client(0);
     let mut there = 0;
     let mut gone = 0;

@@ -59,7 +59,7 @@ unsafe fn accepted_len(fd: c_int, bytes: *const c_void, len: usize, offset: u64)
     let Some(hook) = hook() else { return Some(len) };
     // Safety: the caller upholds this function's contract.
     let bytes = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), len) };
-    hook.write(fd, bytes, offset).map_err(raw::fail).ok()
+    hook.write(fd, bytes, offset).map_err(raw::set_errno).ok()
 }
 
 /// # Safety
@@ -124,7 +124,7 @@ pub unsafe fn ftruncate64(fd: c_int, len: i64) -> c_int {
     if let Some(hook) = hook()
         && let Err(errno) = hook.resize(fd, len.max(0) as u64)
     {
-        raw::fail(errno);
+        raw::set_errno(errno);
         return -1;
     }
     raw::ftruncate(fd, len)
@@ -141,7 +141,7 @@ pub unsafe fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_in
         None | Some(Ok(false)) => raw::fallocate(fd, mode, offset, len),
         Some(Ok(true)) => extend_sparse(fd, to),
         Some(Err(errno)) => {
-            raw::fail(errno);
+            raw::set_errno(errno);
             -1
         }
     }
@@ -171,7 +171,7 @@ fn sync(fd: c_int, system: fn(c_int) -> c_int) -> c_int {
         None | Some(Ok(false)) => system(fd),
         Some(Ok(true)) => 0,
         Some(Err(errno)) => {
-            raw::fail(errno);
+            raw::set_errno(errno);
             -1
         }
     }

@@ -57,7 +57,7 @@ pub(super) fn fdatasync(fd: c_int) -> c_int {
     unsafe { libc::syscall(libc::SYS_fdatasync, fd) as c_int }
 }
 
-pub(super) fn fail(errno: c_int) {
+pub(super) fn set_errno(errno: c_int) {
     // Safety: the pointer is this thread's errno.
     unsafe { *libc::__errno_location() = errno }
 }

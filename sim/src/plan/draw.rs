@@ -6,7 +6,7 @@ use super::fault::{ClockFault, Damage, Fault, Kind, Shape, Target, Victim};
 use crate::disk::Loss;
 use crate::seed::Rng;
 
-fn ms(rng: &mut Rng, low: u64, high: u64) -> Duration {
+fn draw_duration_ms(rng: &mut Rng, low: u64, high: u64) -> Duration {
     Duration::from_millis(rng.magnitude(low, high))
 }
 
@@ -26,7 +26,7 @@ fn draw_crash_loss(rng: &mut Rng) -> Loss {
     *rng.pick(&[Loss::Nothing, Loss::Unsynced, Loss::Torn])
 }
 
-fn power_loss(rng: &mut Rng) -> Loss {
+fn draw_power_loss(rng: &mut Rng) -> Loss {
     *rng.pick(&[Loss::Unsynced, Loss::Torn])
 }
 
@@ -84,7 +84,7 @@ fn draw_clock_fault(rng: &mut Rng) -> ClockFault {
         1 => ClockFault::Drift(sign * rng.magnitude(50, 200_000) as i64),
         _ => ClockFault::Strobe {
             by_ms: by_ms / 4,
-            every: ms(rng, 5, 500),
+            every: draw_duration_ms(rng, 5, 500),
         },
     }
 }
@@ -123,20 +123,20 @@ pub(super) fn fault(
         Kind::Loss => Fault::Loss {
             per_million: rng.magnitude(50, 20_000) as u32,
         },
-        Kind::Slow => slow_network(rng, nodes, target),
+        Kind::Slow => draw_slow_network(rng, nodes, target),
         Kind::UnevenLatency => Fault::Spread {
-            greatest: ms(rng, 5, 500),
+            greatest: draw_duration_ms(rng, 5, 500),
         },
         Kind::Partition => Fault::Partition(draw_partition_shape(rng, nodes, target)),
         Kind::Flap => Fault::Flap {
             shape: draw_partition_shape(rng, nodes, target),
-            every: ms(rng, 20, 2000),
+            every: draw_duration_ms(rng, 20, 2000),
         },
         Kind::Hold => Fault::Hold(rng.percent(70).then(|| whom(rng, nodes))),
-        Kind::Crash => crash(rng, nodes, target),
+        Kind::Crash => draw_crash(rng, nodes, target),
         Kind::CrashAll => Fault::CrashAll {
             ops_max: rng.magnitude(1, 100),
-            loss: power_loss(rng),
+            loss: draw_power_loss(rng),
         },
         Kind::CrashAtStart => Fault::CrashAtStart {
             whom: whom(rng, nodes),
@@ -144,7 +144,7 @@ pub(super) fn fault(
             loss: draw_crash_loss(rng),
         },
         Kind::Rolling => Fault::Rolling {
-            apart: ms(rng, 50, 3000),
+            apart: draw_duration_ms(rng, 50, 3000),
         },
         Kind::Pause => Fault::Pause(whom(rng, nodes)),
         Kind::Clock => Fault::Clock {
@@ -152,59 +152,59 @@ pub(super) fn fault(
             what: draw_clock_fault(rng),
         },
         Kind::HandOver => Fault::HandOver {
-            every: ms(rng, 100, 4000),
+            every: draw_duration_ms(rng, 100, 4000),
         },
         Kind::Snapshots => Fault::Snapshots {
-            every: ms(rng, 10, 1000),
+            every: draw_duration_ms(rng, 10, 1000),
         },
         Kind::FailSync => Fault::FailSync(whom(rng, nodes)),
         Kind::FullDisk => Fault::Full(whom(rng, nodes)),
-        Kind::SlowDisk => slow_disk(rng, nodes, target),
+        Kind::SlowDisk => draw_slow_disk(rng, nodes, target),
         Kind::DamageAtRest => draw_damage_at_rest(rng, *rng.clone().pick(damageable)),
-        Kind::BitRot => bit_rot(rng, damageable),
-        Kind::LostWrites => lost_writes(rng, damageable),
+        Kind::BitRot => draw_bit_rot(rng, damageable),
+        Kind::LostWrites => draw_lost_writes(rng, damageable),
         Kind::LogStalls => Fault::LogStalls {
             whom: whom(rng, nodes),
-            loss: power_loss(rng),
+            loss: draw_power_loss(rng),
         },
         Kind::Remove => Fault::Remove {
             whom: whom(rng, nodes),
             dead: rng.percent(50).then(|| draw_crash_loss(rng)),
         },
         Kind::Upgrade => Fault::Upgrade {
-            apart: ms(rng, 50, 2000),
+            apart: draw_duration_ms(rng, 50, 2000),
         },
-        Kind::LowDiskSpace => low_disk_space(rng, nodes),
+        Kind::LowDiskSpace => draw_low_disk_space(rng, nodes),
         Kind::Hang => Fault::Hang(whom(rng, nodes)),
         Kind::DeletedDirectory => Fault::Gone {
             node: *rng.pick(damageable),
         },
-        Kind::CrashInstalling => crash_installing(rng, nodes, target),
+        Kind::CrashInstalling => draw_crash_installing(rng, nodes, target),
         Kind::Depose => Fault::Depose {
             loss: draw_crash_loss(rng),
         },
         Kind::PauseClient => Fault::PauseClient { nth: rng.below(64) },
         Kind::ChangeAddress => Fault::Move {
             whom: rng.percent(50).then(|| whom(rng, nodes)),
-            loss: power_loss(rng),
+            loss: draw_power_loss(rng),
         },
         Kind::LostDisk => Fault::LostDisk {
             node: *rng.pick(damageable),
-            behind: ms(rng, 50, 3000),
+            behind: draw_duration_ms(rng, 50, 3000),
             loss: draw_crash_loss(rng),
         },
     }
 }
 
-fn slow_network(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
-    let least = ms(rng, 1, 300);
+fn draw_slow_network(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
+    let least = draw_duration_ms(rng, 1, 300);
     Fault::Slow {
         whom: target_or_random(rng, nodes, target),
-        latency: (least, least + ms(rng, 1, 1000)),
+        latency: (least, least + draw_duration_ms(rng, 1, 1000)),
     }
 }
 
-fn crash(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
+fn draw_crash(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     let ops = if rng.percent(30) {
         0
     } else {
@@ -218,25 +218,25 @@ fn crash(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     }
 }
 
-fn crash_installing(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
+fn draw_crash_installing(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     Fault::CrashInstalling {
         whom: target_or_random(rng, nodes, target),
-        away: ms(rng, 200, 5000),
+        away: draw_duration_ms(rng, 200, 5000),
         ops_max: rng.magnitude(2, 80),
         loss: draw_crash_loss(rng),
     }
 }
 
-fn slow_disk(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
-    let least = ms(rng, 5, 5000);
+fn draw_slow_disk(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
+    let least = draw_duration_ms(rng, 5, 5000);
     // Operations that start on the slow disk must finish before the healed nodes have to agree.
     Fault::SlowDisk {
         whom: target_or_random(rng, nodes, target),
-        latency: (least, least + ms(rng, 1, 10_000)),
+        latency: (least, least + draw_duration_ms(rng, 1, 10_000)),
     }
 }
 
-fn low_disk_space(rng: &mut Rng, nodes: usize) -> Fault {
+fn draw_low_disk_space(rng: &mut Rng, nodes: usize) -> Fault {
     let about = rng.magnitude(1 << 10, 8 << 20);
     Fault::Scarce {
         left: (0..nodes)
@@ -245,7 +245,7 @@ fn low_disk_space(rng: &mut Rng, nodes: usize) -> Fault {
     }
 }
 
-fn bit_rot(rng: &mut Rng, damageable: &[usize]) -> Fault {
+fn draw_bit_rot(rng: &mut Rng, damageable: &[usize]) -> Fault {
     Fault::Rot {
         node: *rng.pick(damageable),
         victim: *rng.pick(&[Victim::Log, Victim::State]),
@@ -253,7 +253,7 @@ fn bit_rot(rng: &mut Rng, damageable: &[usize]) -> Fault {
     }
 }
 
-fn lost_writes(rng: &mut Rng, damageable: &[usize]) -> Fault {
+fn draw_lost_writes(rng: &mut Rng, damageable: &[usize]) -> Fault {
     let lost = rng.below(8) as u32;
     Fault::Lies {
         node: *rng.pick(damageable),

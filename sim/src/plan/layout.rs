@@ -91,7 +91,7 @@ impl Layout {
             2 => Spread::DataShards,
             _ => Spread::OneShard,
         };
-        let mut layout = Self::spread(
+        let mut layout = Self::draw_for_spread(
             profile.layout.unwrap_or(drawn),
             &mut Rng::new(seed, "layout"),
         );
@@ -117,7 +117,7 @@ impl Layout {
         layout
     }
 
-    fn spread(spread: Spread, rng: &mut Rng) -> Self {
+    fn draw_for_spread(spread: Spread, rng: &mut Rng) -> Self {
         let sharded = Self {
             spread,
             has_data_nodes: rng.percent(70),
@@ -178,7 +178,7 @@ impl Layout {
     }
 
     /// The busiest namespace.
-    pub(crate) fn home(&self) -> &'static str {
+    pub(crate) fn busiest_namespace(&self) -> &'static str {
         self.namespaces[0]
     }
 

@@ -328,7 +328,7 @@ impl Plan {
     }
 
     /// The options for this plan's world, with its disks in `dir`.
-    pub(crate) fn world(&self, dir: &Path, clients: usize) -> WorldOptions {
+    pub(crate) fn world_options(&self, dir: &Path, clients: usize) -> WorldOptions {
         WorldOptions {
             seed: self.seed,
             nodes: self.nodes,
@@ -365,7 +365,7 @@ impl Plan {
     }
 
     /// Whether clients use durable workflows, which older format versions do not support.
-    pub(crate) fn has_runs(&self) -> bool {
+    pub(crate) fn has_workflow_runs(&self) -> bool {
         self.layout.has_runs && self.first_version() >= WORKFLOWS_VERSION
     }
 

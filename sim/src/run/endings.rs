@@ -54,10 +54,11 @@ impl Run {
         if matches!(ending, Ending::Full | Ending::Down) {
             self.finish_the_upgrade()?;
         }
-        self.catch_up()?;
+        self.await_started_workflows()?;
         let catalogue = self.world.catalogue();
         let layout = &self.plan.layout;
-        let shard_of = |partition| catalogue.shard_of(&format!("{}@{partition}", layout.home()));
+        let shard_of =
+            |partition| catalogue.shard_of(&format!("{}@{partition}", layout.busiest_namespace()));
         let placement = Placement((0..layout.partitions.max(1)).map(shard_of).collect());
         let rng = &mut Rng::new(self.seed, "ending");
         let played = match ending {
@@ -91,10 +92,10 @@ impl Run {
         self.stop_nodes(&nodes);
         self.world.nodes.iter().for_each(|node| node.install(NEXT));
         self.start_nodes(&nodes)?;
-        self.operator.finalize();
+        self.operator.finalize_upgrade();
         self.await_operator()?;
         self.until(
-            self.settle_max(),
+            self.convergence_timeout(),
             "operator",
             "every shard has the new format",
             is_current,
@@ -147,7 +148,7 @@ impl Run {
         let began = self.world.elapsed();
         self.run_for(Duration::from_millis(rng.between(5000, 9000)))?;
         let period = began..self.world.elapsed();
-        self.until_none(PROGRESS_MAX, |run| {
+        self.until_no_violations(PROGRESS_MAX, |run| {
             run.book.open().progress_violations(&period, impaired)
         })
     }
@@ -207,7 +208,7 @@ impl Run {
             .shard_backup
             .replace(Some((shard, backup.take())));
         self.start_nodes(hosts)?;
-        self.operator.refound(shard, founder);
+        self.operator.restart_shard_from_backup(shard, founder);
         Ok(())
     }
 

@@ -130,7 +130,8 @@ impl Run {
         let work = WorkloadPlan::new(options.seed, profile);
         let history = Rc::new(History::default());
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&history))));
-        let mut world = World::new(&plan.world(&options.dir, Workload::clients(&work)));
+        let mut world =
+            World::new(&plan.world_options(&options.dir, Workload::client_host_count(&work)));
         let trace = Rc::new(RefCell::new(XxHash3_64::new()));
         let seen = Rc::clone(&checker);
         let traced = Rc::clone(&trace);
@@ -180,7 +181,7 @@ impl Run {
         let book = workload.book();
         book.open().local_joins =
             (!plan.joins_span_partitions()).then_some(plan.layout.partitions.max(1));
-        book.open().has_runs = plan.has_runs();
+        book.open().has_runs = plan.has_workflow_runs();
         book.open().runs.has_quotas = plan.layout.tight.is_some();
         let operator = Operator::start(&plan.layout, &book, &mut world, &history);
         Run {
@@ -212,9 +213,9 @@ impl Run {
         self.until(DRAIN_MAX, "drain", "all work is drained", |run| {
             run.workload.is_drained()
         })?;
-        self.catch_up()?;
-        self.await_arrivals()?;
-        let most = self.settle_max();
+        self.await_started_workflows()?;
+        self.await_relayed_messages()?;
+        let most = self.convergence_timeout();
         let same = "all nodes have the same applied index";
         let is_same =
             |run: &Self| run.are_nodes_running() && settled::have_same_applied_index(&run.world);
@@ -244,7 +245,7 @@ impl Run {
         self.operator.set_up(Rng::new(self.seed, "setup"));
         self.await_setup(|run| {
             run.operator.is_idle()
-                && settled::has_members(&run.world)
+                && settled::has_settled_membership(&run.world)
                 && settled::has_all_replicas(&run.world)
         })
     }
@@ -298,7 +299,7 @@ impl Run {
     fn step_all(&mut self) -> Result<(), Stop> {
         self.faults.step(&mut self.world, &self.history);
         for request in self.faults.take_requests() {
-            self.operator.act(request, &self.world);
+            self.operator.begin_or_end_action(request, &self.world);
         }
         self.workload.step(&mut self.world);
         self.step()

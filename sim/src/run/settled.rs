@@ -24,7 +24,7 @@ pub(super) fn have_same_applied_index(world: &World) -> bool {
 
 /// Whether every replica has a committed membership that lists each running replica once, as a
 /// voter, and each data shard is on the nodes that the catalogue assigns.
-pub(super) fn has_members(world: &World) -> bool {
+pub(super) fn has_settled_membership(world: &World) -> bool {
     let are_voters = |replicas: Vec<Hosted>| {
         replicas.iter().all(|replica| {
             let membership = replica.shard.replica.membership();
@@ -75,7 +75,7 @@ pub(super) fn are_digests_confirmed(world: &World) -> bool {
 
 /// The outboxes that still hold messages for other partitions. Messages that wait for a missing
 /// queue count only if `lasts` is true for that queue.
-pub(super) fn in_transit(world: &World, lasts: impl Fn(&str) -> bool) -> Vec<Outbound> {
+pub(super) fn pending_outboxes(world: &World, lasts: impl Fn(&str) -> bool) -> Vec<Outbound> {
     let leaders =
         by_shard(world).filter_map(|replicas| Some(find_leader(&replicas)?.shard.clone()));
     let all =

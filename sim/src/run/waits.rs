@@ -39,7 +39,7 @@ impl Run {
         Ok(())
     }
 
-    pub(super) fn settle_max(&self) -> Duration {
+    pub(super) fn convergence_timeout(&self) -> Duration {
         if self.plan.layout.is_sharded() {
             SHARDS_SETTLE_MAX
         } else {
@@ -67,16 +67,17 @@ impl Run {
 
     pub(super) fn await_members(&mut self) -> Result<(), Stop> {
         let whole = "every running replica is a voter and no membership change is in progress";
-        let has_members = |run: &Self| run.are_nodes_running() && settled::has_members(&run.world);
-        self.until(self.settle_max(), "members", whole, has_members)
+        let has_members =
+            |run: &Self| run.are_nodes_running() && settled::has_settled_membership(&run.world);
+        self.until(self.convergence_timeout(), "members", whole, has_members)
     }
 
     /// Waits until the workflows that have already begun are finished.
-    pub(super) fn catch_up(&mut self) -> Result<(), Stop> {
+    pub(super) fn await_started_workflows(&mut self) -> Result<(), Stop> {
         let now = self.world.elapsed();
         loop {
             let finished = self.book.open().finished_count(now);
-            self.until_none(FLOW_MAX, |run| {
+            self.until_no_violations(FLOW_MAX, |run| {
                 let pages = run.book.open();
                 if pages.finished_count(now) > finished {
                     Vec::new()
@@ -90,9 +91,9 @@ impl Run {
         }
     }
 
-    pub(super) fn await_arrivals(&mut self) -> Result<(), Stop> {
-        self.until_none(SETTLE_MAX, |run| {
-            let stuck = settled::in_transit(&run.world, flows::is_flow)
+    pub(super) fn await_relayed_messages(&mut self) -> Result<(), Stop> {
+        self.until_no_violations(SETTLE_MAX, |run| {
+            let stuck = settled::pending_outboxes(&run.world, flows::is_flow_queue)
                 .into_iter()
                 .take(1);
             stuck
@@ -125,7 +126,7 @@ impl Run {
     }
 
     /// Runs until `overdue` returns no violations. On timeout, reports those that remain.
-    pub(super) fn until_none(
+    pub(super) fn until_no_violations(
         &mut self,
         most: Duration,
         overdue: impl Fn(&Self) -> Vec<Violation>,

@@ -38,7 +38,7 @@ pub(super) struct CrashPoints {
 impl CrashPoints {
     /// Decides whether to kill the program at this crash point, and returns its downtime if so.
     /// Each call has its own randomness, so that leaving out one crash does not change the others.
-    fn visit(&self, name: &str) -> Option<Duration> {
+    fn draw_crash_downtime(&self, name: &str) -> Option<Duration> {
         let nth = *self
             .visits
             .borrow_mut()
@@ -47,7 +47,7 @@ impl CrashPoints {
             .or_insert(1);
         let mut rng = Rng::new(self.seed, &format!("crash point/{name}/{nth}"));
         let is_drawn = interpose::elapsed() < self.until && rng.percent(self.percent);
-        (is_drawn && self.record.allows("crash-point", name, nth))
+        (is_drawn && self.record.should_inject_fault("crash-point", name, nth))
             .then(|| Duration::from_millis(rng.between(1, 1000)))
     }
 }
@@ -66,7 +66,7 @@ impl Context {
     /// within a second. See [`Simulation::crash_percent`](crate::Simulation::crash_percent).
     pub async fn crash_point(&self, name: &str) {
         if self.crash.get().is_none() {
-            let Some(downtime) = self.crash_points.visit(name) else {
+            let Some(downtime) = self.crash_points.draw_crash_downtime(name) else {
                 return;
             };
             self.log(format_args!("killed at the crash point {name:?}"));

@@ -236,10 +236,11 @@ impl Simulation {
         let scratch = crate::scratch().map_err(|e| Failure::Setup(e.to_string()))?;
         let mut plan = Plan::of_kinds(self.seed, self.nodes, &self.kinds, self.faults_for);
         let record = Record::begin();
-        plan.faults
-            .retain(|one| record.allows("cluster", one.fault.name(), one.number as u64));
+        plan.faults.retain(|one| {
+            record.should_inject_fault("cluster", one.fault.name(), one.number as u64)
+        });
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&record.history))));
-        let mut world = World::new(&plan.world(scratch.path(), self.programs.len()));
+        let mut world = World::new(&plan.world_options(scratch.path(), self.programs.len()));
         let seen = Rc::clone(&checker);
         let hosts = world.nodes.clone();
         let on_applied = move |origin: Origin, applied: &quorate_simpoint::Applied<'_>| {
@@ -389,7 +390,10 @@ impl RunningSimulation {
                 ends[id].borrow().is_none() && restarts.iter().all(|(_, down)| *down != id);
             if is_at_work && rng.percent(program.kills_percent) {
                 let downtime = Duration::from_millis(rng.between(1, 3000));
-                if self.record.allows("kill", &program.name, now.as_secs()) {
+                if self
+                    .record
+                    .should_inject_fault("kill", &program.name, now.as_secs())
+                {
                     self.record
                         .history
                         .note(format!("{}: killed", program.name));

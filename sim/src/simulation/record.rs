@@ -40,7 +40,7 @@ impl Record {
     }
 
     /// Whether to inject a fault that the seed has drawn.
-    pub(super) fn allows(&self, kind: &str, name: &str, number: u64) -> bool {
+    pub(super) fn should_inject_fault(&self, kind: &str, name: &str, number: u64) -> bool {
         // Sanitize the name, because it appears in a comma-separated list and in a shell command.
         let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
         let fault = format!("{kind}:{name}:{number}");

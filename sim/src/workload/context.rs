@@ -156,12 +156,12 @@ impl Cx {
     /// Returns this actor's context for a single partition or unpartitioned namespace, where a read
     /// reflects one log index.
     pub(crate) fn for_consistent_reads(&self) -> Self {
-        self.at(self.shared.plan.exact(self.site))
+        self.at(self.shared.plan.single_partition_site(self.site))
     }
 
     /// Creates a queue with the namespace's number of partitions, but at most `most`. Only the log
     /// replay checks this call.
-    pub(crate) async fn create_spread(
+    pub(crate) async fn create_queue_across_partitions(
         &self,
         name: &str,
         most: u32,

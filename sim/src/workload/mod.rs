@@ -77,7 +77,7 @@ pub(crate) struct Workload {
 impl Workload {
     /// How many client hosts the simulation needs: those in the plan, plus one for the operator and
     /// the final drain.
-    pub(crate) fn clients(plan: &WorkloadPlan) -> usize {
+    pub(crate) fn client_host_count(plan: &WorkloadPlan) -> usize {
         plan.hosts.len() + 1
     }
 
@@ -201,7 +201,7 @@ impl Workload {
         self.shared.set_ended(id, false);
         let host = Rc::downgrade(&world.clients[id]);
         let shared = Rc::clone(&self.shared);
-        world.clients[id].assign(move || process(&host, Rc::clone(&shared), id));
+        world.clients[id].assign(move || run_client_process(&host, Rc::clone(&shared), id));
         world.start_client(id);
     }
 
@@ -242,7 +242,7 @@ fn upgrade_host(host: &Weak<ClientHost>) -> Rc<ClientHost> {
 }
 
 /// Runs all actors of one client process.
-fn process(
+fn run_client_process(
     host: &Weak<ClientHost>,
     shared: Rc<WorkloadState>,
     id: usize,

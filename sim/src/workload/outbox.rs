@@ -103,7 +103,7 @@ impl Outbox {
     }
 
     /// Whether any message is unconfirmed.
-    pub(crate) fn has_open(&self) -> bool {
+    pub(crate) fn has_unconfirmed(&self) -> bool {
         self.messages.iter().any(|(_, fate)| *fate == Fate::Open)
     }
 }
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn last_stored_sequence_number_shows_which_unconfirmed_messages_to_resend() {
         let mut outbox = outbox(&[Fate::Stored, Fate::Out, Fate::Open, Fate::Open]);
-        assert!(outbox.has_open());
+        assert!(outbox.has_unconfirmed());
         let told = outbox.on_opened(12);
         assert_eq!(
             told,
@@ -138,7 +138,7 @@ mod tests {
                 again: vec![sent_message(3)]
             }
         );
-        assert!(!outbox.has_open());
+        assert!(!outbox.has_unconfirmed());
         outbox.push(sent_message(3));
         assert_eq!(
             outbox.on_opened(13),
@@ -187,6 +187,6 @@ mod tests {
         outbox.on_opened(10);
         outbox.push(sent_message(7));
         outbox.record_response(0, 0, Fate::Stored);
-        assert!(outbox.has_open());
+        assert!(outbox.has_unconfirmed());
     }
 }

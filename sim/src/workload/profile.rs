@@ -88,8 +88,8 @@ impl WorkloadPlan {
         }
         for queue in 0..plan.queues.len() {
             plan.add(vec![
-                Role::Producer(plan.producer(queue, rng)),
-                Role::Consumer(consumer(queue, rng)),
+                Role::Producer(plan.producer_plan(queue, rng)),
+                Role::Consumer(consumer_plan(queue, rng)),
             ]);
         }
         plan.add(vec![Role::Reader(ReaderPlan {
@@ -110,7 +110,7 @@ impl WorkloadPlan {
         }
     }
 
-    fn producer(&self, queue: usize, rng: &mut Rng) -> ProducerPlan {
+    fn producer_plan(&self, queue: usize, rng: &mut Rng) -> ProducerPlan {
         ProducerPlan {
             session: Some(format!("added-{}", self.actors.len())),
             ttl_ms: TTL_LONG_MS,
@@ -128,7 +128,7 @@ impl WorkloadPlan {
         let busy = ProducerPlan {
             every_ms,
             flush_percent: 0,
-            ..self.producer(queues.end - 1, rng)
+            ..self.producer_plan(queues.end - 1, rng)
         };
         let bulk = BulkPlan {
             every_ms,
@@ -156,7 +156,7 @@ impl WorkloadPlan {
                 let failing = |queue| ConsumerPlan {
                     mix,
                     credit_percent: 50,
-                    ..consumer(queue, rng)
+                    ..consumer_plan(queue, rng)
                 };
                 queues.map(failing).map(Role::Consumer).collect()
             }
@@ -169,7 +169,7 @@ impl WorkloadPlan {
                     mix,
                     credit: 500,
                     stay: (10, 30),
-                    ..consumer(queue, rng)
+                    ..consumer_plan(queue, rng)
                 };
                 queues.map(hoarding).map(Role::Consumer).collect()
             }
@@ -212,7 +212,7 @@ impl WorkloadPlan {
     }
 }
 
-fn consumer(queue: usize, rng: &mut Rng) -> ConsumerPlan {
+fn consumer_plan(queue: usize, rng: &mut Rng) -> ConsumerPlan {
     ConsumerPlan {
         credit: rng.between(2, 8),
         session_timeout_ms: 2000,

@@ -79,13 +79,13 @@ pub(crate) async fn await_batched(
                 }),
             Err(answer) => answer.clone(),
         };
-        certain &= is_certain(&answer);
+        certain &= is_outcome_known(&answer);
         cx.complete(op, answer);
     }
     certain
 }
 
 /// Whether a settle's outcome is known.
-pub(crate) fn is_certain(answer: &Answer) -> bool {
+pub(crate) fn is_outcome_known(answer: &Answer) -> bool {
     matches!(answer, Answer::Done | Answer::Refused(_))
 }

@@ -74,8 +74,10 @@ impl WorkloadPlan {
         match &self.actors[nth].role {
             Role::Producer(plan) => self.site_of_queue(plan.queue),
             Role::Consumer(plan) => self.site_of_queue(plan.queue),
-            Role::Reader(_) => self.exact(self.site_of_queue(nth % self.queues.len())),
-            Role::Flows(_) => Site::whole(self.layout.home()),
+            Role::Reader(_) => {
+                self.single_partition_site(self.site_of_queue(nth % self.queues.len()))
+            }
+            Role::Flows(_) => Site::whole(self.layout.busiest_namespace()),
             Role::Admin(_) => any("site/admin"),
             Role::AllFeatures(_) => any("site/all-features"),
             Role::Recreate(_) => any("site/recreate"),
@@ -89,7 +91,7 @@ impl WorkloadPlan {
 
     /// Narrows a partitioned namespace to one partition, for reads that must reflect one log index
     /// instead of a sum over partitions.
-    pub(crate) fn exact(&self, site: Site) -> Site {
+    pub(crate) fn single_partition_site(&self, site: Site) -> Site {
         if self.layout.partitions > 0 {
             site.at(site.partition.unwrap_or(0))
         } else {

@@ -28,7 +28,7 @@ impl WorkloadStats {
         for event in events {
             match &event.what {
                 What::Invoke(op, call) => {
-                    open.insert(*op, verb(call));
+                    open.insert(*op, operation_name(call));
                 }
                 What::Return(op, answer) => {
                     let verb = open.remove(op).unwrap_or("unknown");
@@ -72,7 +72,7 @@ impl fmt::Display for WorkloadStats {
 }
 
 /// The call's name in the statistics, which is usually that of its wrapper in `operations/`.
-fn verb(call: &Call) -> &'static str {
+fn operation_name(call: &Call) -> &'static str {
     match call {
         Call::CreateQueue { .. } => "create_queue",
         Call::DeleteQueue { .. } => "delete_queue",

@@ -41,7 +41,7 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
     interpose::arm(seed).map_err(|e| e.to_string())?;
     let began = interpose::real_now();
     let plan = WorkloadPlan::from_seed(&mut Rng::new(seed, "workload"));
-    let mut world = World::new(&options(seed, &plan, dir));
+    let mut world = World::new(&world_options(seed, &plan, dir));
     let history = Rc::new(History::default());
     for id in 0..NODES {
         world.start(id);
@@ -82,14 +82,14 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
     Ok(report(&workload, &history, world.elapsed(), applied))
 }
 
-fn options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
+fn world_options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
     let ms = Duration::from_millis;
     WorldOptions {
         voters_max: None,
         keeps_voters: false,
         seed,
         nodes: NODES,
-        clients: Workload::clients(plan),
+        clients: Workload::client_host_count(plan),
         dir: dir.to_owned(),
         latency: (ms(1), ms(5)),
         disk: DiskSpeed {

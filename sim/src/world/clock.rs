@@ -38,7 +38,7 @@ impl HostClock {
 
     /// The current offset from true time, including drift.
     pub(crate) fn offset_ms(&self) -> i64 {
-        self.offset_ms.load(Ordering::Relaxed) + self.gained_ms()
+        self.offset_ms.load(Ordering::Relaxed) + self.accumulated_drift_ms()
     }
 
     /// Sets the drift rate in parts per million, and keeps the drift accumulated so far.
@@ -47,7 +47,7 @@ impl HostClock {
         self.drift_ppm.store(drift_ppm, Ordering::Relaxed);
     }
 
-    fn gained_ms(&self) -> i64 {
+    fn accumulated_drift_ms(&self) -> i64 {
         let since = self.drift_since_ms.load(Ordering::Relaxed);
         let elapsed = self
             .elapsed_ms

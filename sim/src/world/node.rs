@@ -21,7 +21,7 @@ use tokio::sync::{Notify, mpsc};
 use super::clock::NodeClock;
 use super::links::Links;
 use super::net::node_name;
-use super::orders::{Order, run_orders};
+use super::orders::{Order, run_node_commands};
 use super::phase::{Cause, Ended, Phase};
 use super::random::Seeded;
 use super::reachability::Reach;
@@ -210,7 +210,7 @@ impl NodeHost {
 
     /// Whether the node still waits to join, and every peer address that it was given is out of
     /// date.
-    pub(crate) fn is_stranded(&self) -> bool {
+    pub(crate) fn has_only_stale_peer_addresses(&self) -> bool {
         let listed = self.listed.borrow();
         let has_moved = |(id, port): &(usize, u16)| self.reach.ports(*id).1 != *port;
         let is_member = crate::interpose::bypass_hook(|| self.root().join("identity.a").exists());
@@ -245,7 +245,7 @@ impl NodeHost {
     }
 
     /// The Raft settings of this world's nodes.
-    pub(crate) fn raft(&self) -> &quorate_raft::Settings {
+    pub(crate) fn raft_settings(&self) -> &quorate_raft::Settings {
         &self.options.raft
     }
 
@@ -391,7 +391,7 @@ impl NodeHost {
             biased;
             () = stop.notified() => Ok(()),
             why = node.ended() => Err(Ended::from_fatal(&why)),
-            () = run_orders(node.service().clone(), orders) => Ok(()),
+            () = run_node_commands(node.service().clone(), orders) => Ok(()),
         };
         *self.service.borrow_mut() = None;
         if ended.is_ok() {

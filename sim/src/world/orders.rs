@@ -19,7 +19,10 @@ pub(crate) enum Order {
 }
 
 /// Runs commands one at a time until the channel closes.
-pub(super) async fn run_orders(service: Service, mut orders: mpsc::UnboundedReceiver<Order>) {
+pub(super) async fn run_node_commands(
+    service: Service,
+    mut orders: mpsc::UnboundedReceiver<Order>,
+) {
     while let Some(order) = orders.recv().await {
         match order {
             Order::HandOver(id) => {

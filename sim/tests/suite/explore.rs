@@ -36,7 +36,7 @@ pub fn tests() -> Vec<Trial> {
         ),
         slow_test(
             "explore::template_works_outside_the_checkout_as_the_guide_says",
-            in_an_empty_directory,
+            check_template_in_empty_directory,
         ),
     ]
 }
@@ -91,7 +91,7 @@ fn finds_the_bug_and_passes_when_fixed(program: impl Fn() -> Command) {
     assert!(text(&fixed).contains("10 seeds passed"), "{}", text(&fixed));
 }
 
-fn in_an_empty_directory() {
+fn check_template_in_empty_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let guide = std::fs::read_to_string(format!("{root}/docs/chaos.md")).expect("the guide");

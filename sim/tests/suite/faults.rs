@@ -61,11 +61,13 @@ pub fn tests() -> Vec<Trial> {
 pub fn run(words: &[&str], dir: &Path) -> Result<String, String> {
     match words {
         ["simulated-disk-matches-a-naive-model"] => disks_match_the_oracle(dir),
-        ["node-can-crash-between-commit-and-response"] => unanswered(dir),
-        ["diverged", how @ ..] => divergence(how, dir),
-        ["disk", how @ ..] => disk_fault(how, dir),
-        ["low-follower-disk-is-not-filled", how @ ..] => spared(how, dir),
-        ["lost-write-to-reused-segment-is-detected", how @ ..] => reuse(how, dir),
+        ["node-can-crash-between-commit-and-response"] => run_unanswered_request_scenario(dir),
+        ["diverged", how @ ..] => run_divergence_scenario(how, dir),
+        ["disk", how @ ..] => run_disk_fault_scenario(how, dir),
+        ["low-follower-disk-is-not-filled", how @ ..] => run_low_space_follower_scenario(how, dir),
+        ["lost-write-to-reused-segment-is-detected", how @ ..] => {
+            run_segment_reuse_scenario(how, dir)
+        }
         ["cluster-survives-the-faults-of-seed", seed] => quorate_sim::faults::smoke::run(
             seed.parse().expect("a seed"),
             20,
@@ -86,7 +88,7 @@ fn disks_match_the_oracle(dir: &Path) -> Result<String, String> {
     Ok(format!("the disks agree after {operations} operations"))
 }
 
-fn unanswered(dir: &Path) -> Result<String, String> {
+fn run_unanswered_request_scenario(dir: &Path) -> Result<String, String> {
     let (there, gone) = quorate_sim::faults::unanswered::run(dir)?;
     match there > 0 && gone > 0 {
         true => Ok(format!(
@@ -100,7 +102,7 @@ fn unanswered(dir: &Path) -> Result<String, String> {
 
 /// Runs the divergence scenario. `how` says which node diverges, and whether digest comparison is
 /// disabled.
-fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
+fn run_divergence_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let leads = how.contains(&"leader");
     let planted = how.contains(&"planted");
     match quorate_sim::faults::divergence::run(leads, planted, dir) {
@@ -115,7 +117,7 @@ fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
 }
 
 /// Runs a disk fault scenario. `how` names the fault, and says whether its handling is disabled.
-fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
+fn run_disk_fault_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let ill = how
         .first()
         .and_then(|name| quorate_sim::faults::disk_faults::Ill::named(name));
@@ -128,7 +130,7 @@ fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
 
 /// Runs a scenario in which a follower is low on disk space. `how` selects the variant, and may
 /// disable the safeguard.
-fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
+fn run_low_space_follower_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let spared = match how.first().copied() {
         Some("during-catch-up") => Spared::Behind,
         Some("when-both-followers-are-low") => Spared::Needed,
@@ -151,7 +153,7 @@ fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<Str
 
 /// Runs the segment reuse scenario. `how` says which other write is lost, and whether the safeguard
 /// is disabled.
-fn reuse(how: &[&str], dir: &Path) -> Result<String, String> {
+fn run_segment_reuse_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let lost = if how.contains(&"without-erase") {
         Lost::Erase
     } else {

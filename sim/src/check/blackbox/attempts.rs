@@ -34,10 +34,14 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
             Some(last) if last.token == delivery.token => {
                 (u64::from(last.attempt), u64::from(last.attempt))
             }
-            Some(last) if parked.ends_with(delivery.position, delivery.token) => (
-                1,
-                1 + tokens.count_unseen_between(last.token, delivery.token),
-            ),
+            Some(last)
+                if parked.is_first_lease_after_redrive(delivery.position, delivery.token) =>
+            {
+                (
+                    1,
+                    1 + tokens.count_unseen_between(last.token, delivery.token),
+                )
+            }
             Some(last) => {
                 let unseen = tokens.count_unseen_between(last.token, delivery.token);
                 let (low, high) = match ends.get(&(last.position, last.token)) {
@@ -89,7 +93,7 @@ mod tests {
         story.settled(5, 1, 2, How::Release(None), Answer::Done);
         story.delivered(5, 1, 3, 2, 7);
         story.delivered(6, 1, 5, 4, 7); // token 4 was for this message too, unobserved
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 
     #[test]
@@ -109,7 +113,7 @@ mod tests {
             }
             story.delivered(5, 1, 3, attempt, 7);
             assert_eq!(
-                story.found(check).len(),
+                story.run_check(check).len(),
                 found,
                 "{parked} {redriven} {attempt}"
             );
@@ -143,7 +147,7 @@ mod tests {
         for (nth, act) in cases.into_iter().enumerate() {
             let mut story = HistoryBuilder::default();
             act(&mut story);
-            assert_eq!(story.found(check).len(), 1, "case {nth}");
+            assert_eq!(story.run_check(check).len(), 1, "case {nth}");
         }
     }
 }

@@ -58,13 +58,13 @@ mod tests {
         story.published(1, 8, 2);
         story.delivered(5, 1, 1, 1, 7);
         story.delivered(5, 1, 9, 2, 7);
-        assert!(story.found(check).is_empty());
+        assert!(story.run_check(check).is_empty());
         story.delivered(5, 3, 10, 1, 7);
-        assert!(story.found(check)[0].contains("body 7 is stored twice, at positions 1 and 3"));
+        assert!(story.run_check(check)[0].contains("body 7 is stored twice, at positions 1 and 3"));
         story.published(2, 9, 2);
         assert!(
             story
-                .found(check)
+                .run_check(check)
                 .iter()
                 .any(|found| found.contains("position 2 has two bodies, 8 and 9"))
         );

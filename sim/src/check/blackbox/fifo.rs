@@ -91,7 +91,7 @@ mod tests {
         story.delivered(5, 1, 4, 1, 1);
         story.delivered(5, 4, 5, 1, 4);
         story.delivered(6, 2, 6, 1, 2);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 
     #[test]
@@ -100,6 +100,6 @@ mod tests {
         story.delivered(5, 1, 1, 1, 1);
         story.delivered(5, 3, 2, 1, 3);
         story.delivered(5, 2, 3, 1, 2);
-        assert!(story.found(check)[0].contains("q 3 was leased under token 2"));
+        assert!(story.run_check(check)[0].contains("q 3 was leased under token 2"));
     }
 }

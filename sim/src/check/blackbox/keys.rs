@@ -28,7 +28,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let mut open = positions_by_key(queue);
     // The positions delivered to each consumer, with their tokens.
     let mut handed: BTreeMap<Who, BTreeMap<u64, u64>> = BTreeMap::new();
-    for (_, seen) in events(queue) {
+    for (_, seen) in ordering_events(queue) {
         match seen {
             Seen::AckRequested(position) => {
                 open.values_mut()
@@ -79,7 +79,7 @@ fn positions_by_key(queue: &QueueHistory<'_>) -> BTreeMap<u64, BTreeMap<u64, usi
 }
 
 /// The queue's acks, requeues, deliveries and consumer detaches, in history order.
-fn events(queue: &QueueHistory<'_>) -> Vec<(usize, Seen)> {
+fn ordering_events(queue: &QueueHistory<'_>) -> Vec<(usize, Seen)> {
     let mut events: Vec<(usize, Seen)> = Vec::new();
     for settle in &queue.settles {
         match settle.how {
@@ -166,19 +166,19 @@ mod tests {
         story.delivered(5, 3, 4, 1, 4);
         story.acked(5, 3, 4);
         story.delivered(6, 4, 5, 1, 7);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 
     #[test]
     fn detects_reordering_within_a_key() {
         let mut story = sample_history();
         story.delivered(6, 3, 2, 1, 4);
-        assert!(story.found(check)[0].contains("before 1 of the same key"));
+        assert!(story.run_check(check)[0].contains("before 1 of the same key"));
         // The check skips queues that are not ordered by key.
         story.queue = "q";
         story.events.clear();
         story.delivered(6, 3, 2, 1, 4);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 
     #[test]
@@ -187,10 +187,10 @@ mod tests {
             let mut story = sample_history();
             story.settled(5, 1, 1, How::Retry(None), answer);
             story.delivered(5, 3, 2, 1, 4);
-            assert_eq!(story.found(check).len(), found);
+            assert_eq!(story.run_check(check).len(), found);
         }
         let mut story = sample_history();
-        story.did(
+        story.record_completed_call(
             5,
             Call::Detach {
                 queue: "keyed-1".into(),
@@ -198,7 +198,7 @@ mod tests {
             Answer::Done,
         );
         story.delivered(5, 3, 2, 1, 4);
-        assert_eq!(story.found(check).len(), 1);
+        assert_eq!(story.run_check(check).len(), 1);
     }
 
     #[test]
@@ -208,8 +208,8 @@ mod tests {
         story.published(1, 10, 5);
         story.published(1, 13, 6);
         story.delivered(6, 5, 2, 1, 10);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
         story.delivered(7, 6, 3, 1, 13);
-        assert!(story.found(check)[0].contains("before 5 of the same key"));
+        assert!(story.run_check(check)[0].contains("before 5 of the same key"));
     }
 }

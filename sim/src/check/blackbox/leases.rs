@@ -149,9 +149,9 @@ mod tests {
         story.delivered(5, 1, 1, 1, 7);
         story.delivered(5, 1, 1, 1, 7); // again, after its session was resumed
         story.delivered(6, 1, 2, 2, 7);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
         story.delivered(5, 1, 2, 2, 7);
-        assert_eq!(story.found(check).len(), 1);
+        assert_eq!(story.run_check(check).len(), 1);
     }
 
     #[test]
@@ -159,11 +159,11 @@ mod tests {
         let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 4, 1, 7);
         story.delivered(5, 2, 4, 1, 8);
-        assert!(story.found(check)[0].contains("token 4"));
+        assert!(story.run_check(check)[0].contains("token 4"));
         let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 4, 1, 7);
         story.delivered(5, 1, 3, 1, 7);
-        assert!(story.found(check)[0].contains("token 3 after 4"));
+        assert!(story.run_check(check)[0].contains("token 3 after 4"));
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
             story.settled(5, 1, 1, How::Extend(None), answer);
             story.acked(5, 2, 2);
             story.acked(6, 1, 3);
-            assert_eq!(story.found(check).len(), found);
+            assert_eq!(story.run_check(check).len(), found);
         }
     }
 
@@ -195,8 +195,8 @@ mod tests {
         story.receipt(1, under_way, 2);
         story.published(1, 9, 3);
         story.delivered(6, 2, 3, 1, 8); // may have been leased before the first was seen
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
         story.delivered(6, 3, 2, 1, 9);
-        assert!(story.found(check)[0].contains("was published after token 4 was issued"));
+        assert!(story.run_check(check)[0].contains("was published after token 4 was issued"));
     }
 }

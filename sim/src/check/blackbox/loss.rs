@@ -11,7 +11,7 @@ use crate::history::How;
 const CHECK: &str = "B2-loss";
 
 pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
-    let Some(drained) = queue.drained() else {
+    let Some(drained) = queue.drained_at_event() else {
         return;
     };
     let delivered: BTreeSet<u64> = queue
@@ -81,9 +81,9 @@ mod tests {
         story.published(1, 8, 2);
         story.delivered(5, 1, 1, 1, 7);
         story.acked(5, 1, 1);
-        assert!(story.found(check).is_empty(), "not drained yet");
+        assert!(story.run_check(check).is_empty(), "not drained yet");
         story.empty(2);
-        let found = story.found(check);
+        let found = story.run_check(check);
         assert!(
             found.len() == 1 && found[0].contains("q 2 (#1 body 8)"),
             "{found:?}"
@@ -101,7 +101,7 @@ mod tests {
             story.delivered(5, 1, 1, 1, 7);
             story.settled(5, 1, 1, How::Ack, answer);
             story.empty(1);
-            assert_eq!(story.found(check).len(), lost);
+            assert_eq!(story.run_check(check).len(), lost);
         }
     }
 }

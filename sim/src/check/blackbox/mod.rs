@@ -46,7 +46,7 @@ use crate::history::is_fully_recorded;
 /// Runs all black-box checks on a complete history.
 pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
     let queues = past.queues();
-    let routed = routed::queues(past);
+    let routed = routed::routed_queue_names(past);
     routed::check(past, report);
     for queue in &queues {
         phantom::check(queue, report);
@@ -95,7 +95,10 @@ mod tests {
 
     #[test]
     fn accepts_a_valid_history() {
-        assert_eq!(valid_history().found(super::check), Vec::<String>::new());
+        assert_eq!(
+            valid_history().run_check(super::check),
+            Vec::<String>::new()
+        );
     }
 
     /// A history whose queue is deleted while a message is leased, and then recreated.
@@ -123,14 +126,14 @@ mod tests {
         );
         story.acked(6, 6, 7);
         story.empty(6);
-        assert_eq!(story.found(super::check), Vec::<String>::new());
+        assert_eq!(story.run_check(super::check), Vec::<String>::new());
     }
 
     #[test]
     fn detects_a_recreated_queue_that_reuses_positions_or_lease_tokens() {
         let mut story = history_with_recreated_queue();
         story.published(1, 6, 1);
-        let found = story.found(super::check);
+        let found = story.run_check(super::check);
         assert!(
             found
                 .iter()
@@ -147,7 +150,7 @@ mod tests {
         let mut story = history_with_recreated_queue();
         story.published(1, 6, 6);
         story.delivered(6, 6, 1, 1, 6);
-        let found = story.found(super::check);
+        let found = story.run_check(super::check);
         assert!(
             found
                 .iter()

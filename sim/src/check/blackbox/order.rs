@@ -134,7 +134,7 @@ mod tests {
         let mut story = sample_history(true);
         story.delivered(6, 2, 4, 1, 2);
         story.delivered(6, 4, 5, 1, 4);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
         for total in [true, false] {
             let mut story = sample_history(total);
             story.delivered(6, 4, 5, 1, 4); // the other consumer still holds 2
-            assert_eq!(story.found(check).len(), usize::from(total));
+            assert_eq!(story.run_check(check).len(), usize::from(total));
         }
     }
 
@@ -153,9 +153,9 @@ mod tests {
         story.parked(2);
         story.redriven();
         story.delivered(7, 2, 6, 1, 2);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
         story.delivered(6, 5, 7, 1, 5);
-        assert!(story.found(check)[0].contains("before 2"));
+        assert!(story.run_check(check)[0].contains("before 2"));
     }
 
     #[test]
@@ -164,14 +164,14 @@ mod tests {
         story.delivered(6, 4, 5, 1, 4);
         story.delivered(7, 2, 6, 1, 2);
         story.parked(2);
-        assert!(story.found(check)[0].contains("before 2"));
+        assert!(story.run_check(check)[0].contains("before 2"));
     }
 
     #[test]
     fn detects_a_reattached_consumer_skipping_its_earlier_unacked_messages() {
         let mut story = sample_history(true);
-        story.did(5, Call::Detach { queue: "q".into() }, Answer::Done);
+        story.record_completed_call(5, Call::Detach { queue: "q".into() }, Answer::Done);
         story.delivered(5, 4, 5, 1, 4);
-        assert!(story.found(check)[0].contains("before 2"));
+        assert!(story.run_check(check)[0].contains("before 2"));
     }
 }

@@ -55,7 +55,7 @@ impl Parked {
     }
 
     /// Whether `token` is the message's first observed lease after a redrive.
-    pub(super) fn ends_with(&self, position: u64, token: u64) -> bool {
+    pub(super) fn is_first_lease_after_redrive(&self, position: u64, token: u64) -> bool {
         self.intervals(position)
             .any(|interval| interval.end == token)
     }

@@ -55,11 +55,11 @@ mod tests {
         let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
-        assert!(story.found(check).is_empty());
+        assert!(story.run_check(check).is_empty());
         story.delivered(5, 2, 2, 1, 8);
-        assert!(story.found(check)[0].contains("never published"));
+        assert!(story.run_check(check)[0].contains("never published"));
         story.send(1, 8);
-        assert!(story.found(check)[0].contains("was delivered before"));
+        assert!(story.run_check(check)[0].contains("was delivered before"));
     }
 
     #[test]
@@ -73,7 +73,7 @@ mod tests {
             {
                 *given = bytes;
             }
-            assert_eq!(story.found(check).len(), 1, "{bytes}");
+            assert_eq!(story.run_check(check).len(), 1, "{bytes}");
         }
     }
 }

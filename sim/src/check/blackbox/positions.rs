@@ -154,12 +154,12 @@ mod tests {
         story.receipt(1, a, 3);
         story.receipt(2, b, 1);
         assert_eq!(
-            story.found(check),
+            story.run_check(check),
             Vec::<String>::new(),
             "position 2 may belong to the unanswered send"
         );
         story.answer(3, c, Answer::NotDone("…".into()));
-        assert!(story.found(check)[0].contains("only 0 sends have an unknown outcome"));
+        assert!(story.run_check(check)[0].contains("only 0 sends have an unknown outcome"));
     }
 
     #[test]
@@ -167,9 +167,9 @@ mod tests {
         let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.published(1, 8, 3);
-        assert!(story.found(check)[0].contains("1 are missing, starting at 2"));
+        assert!(story.run_check(check)[0].contains("1 are missing, starting at 2"));
         story.delivered(5, 2, 1, 1, 9);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 
     #[test]
@@ -177,14 +177,14 @@ mod tests {
         let mut story = HistoryBuilder::default();
         story.published(1, 7, 2);
         story.published(2, 8, 1);
-        assert!(story.found(check)[0].contains("returned before it began"));
+        assert!(story.run_check(check)[0].contains("returned before it began"));
 
         let mut story = HistoryBuilder::default();
         let a = story.send(1, 7);
         let b = story.send(1, 8);
         story.receipt(1, a, 2);
         story.receipt(1, b, 1);
-        assert!(story.found(check)[0].contains("of the same session"));
+        assert!(story.run_check(check)[0].contains("of the same session"));
     }
 
     #[test]
@@ -197,8 +197,8 @@ mod tests {
         story.published(2, 9, 1);
         story.published(1, 7, 2);
         story.published(1, 8, 3);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
         story.published(1, 6, 2);
-        assert!(!story.found(check).is_empty());
+        assert!(!story.run_check(check).is_empty());
     }
 }

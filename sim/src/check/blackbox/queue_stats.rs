@@ -166,7 +166,7 @@ mod tests {
         for good in [stat(2, 2, 3), stat(3, 2, 4), parked, behind] {
             let mut story = sample_history();
             story.stat(good);
-            assert_eq!(story.found(check), Vec::<String>::new());
+            assert_eq!(story.run_check(check), Vec::<String>::new());
         }
     }
 
@@ -198,7 +198,7 @@ mod tests {
         for (nth, bad) in bad.into_iter().enumerate() {
             let mut story = sample_history();
             story.stat(bad);
-            assert_eq!(story.found(check).len(), 1, "case {nth}");
+            assert_eq!(story.run_check(check).len(), 1, "case {nth}");
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::check::report::Report;
 use crate::history::{Answer, Call};
 
 /// The names of the queues that were declared as exchange targets.
-pub(super) fn queues<'a>(past: &HistoryIndex<'a>) -> BTreeSet<&'a str> {
+pub(super) fn routed_queue_names<'a>(past: &HistoryIndex<'a>) -> BTreeSet<&'a str> {
     let declared = past.ops.values().filter_map(|op| match op.call {
         Call::DeclareQueue { queue } => Some(queue.as_str()),
         _ => None,
@@ -23,7 +23,7 @@ pub(super) fn queues<'a>(past: &HistoryIndex<'a>) -> BTreeSet<&'a str> {
 }
 
 pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
-    let queues = queues(past);
+    let queues = routed_queue_names(past);
     for queue in &queues {
         // The index of the event that confirmed each position.
         let mut confirmed = BTreeMap::new();
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
     use crate::check::fixtures::HistoryBuilder;
 
-    fn publish() -> Call {
+    fn routed_publish_call() -> Call {
         Call::PublishVia {
             exchange: "x".into(),
             messages: 1,
@@ -100,16 +100,16 @@ mod tests {
     fn history_with_confirmed_copies(copies: &[(&str, u64)]) -> HistoryBuilder {
         let mut story = HistoryBuilder::default();
         for (queue, position) in copies {
-            story.did(
+            story.record_completed_call(
                 1,
                 Call::DeclareQueue {
                     queue: (*queue).into(),
                 },
                 Answer::Done,
             );
-            story.did(
+            story.record_completed_call(
                 1,
-                publish(),
+                routed_publish_call(),
                 Answer::Routed(vec![((*queue).into(), *position)]),
             );
         }
@@ -120,7 +120,7 @@ mod tests {
         let is_accepted = |last: &u64| {
             let mut story = story();
             story.empty(*last);
-            story.found(super::super::check).is_empty()
+            story.run_check(super::super::check).is_empty()
         };
         (0..9).filter(is_accepted).collect()
     }
@@ -137,7 +137,7 @@ mod tests {
     fn queue_stats_may_include_an_unconfirmed_publish_or_a_dead_letter() {
         let unanswered = || {
             let mut story = history_with_confirmed_copies(&[("q", 1)]);
-            story.invoke(1, publish());
+            story.invoke(1, routed_publish_call());
             story
         };
         assert_eq!(accepted_last_positions(unanswered), [1, 2]);
@@ -152,7 +152,7 @@ mod tests {
         for second in [1, 2] {
             assert_eq!(
                 history_with_confirmed_copies(&[("q", 2), ("q", second)])
-                    .found(check)
+                    .run_check(check)
                     .len(),
                 1
             );

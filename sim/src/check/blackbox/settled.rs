@@ -140,7 +140,7 @@ mod tests {
         let mut story = sample_history();
         story.settled(5, 1, 1, How::Ack, Answer::Refused("STALE_LEASE".into()));
         story.acked(6, 1, 2);
-        assert_eq!(story.found(check), Vec::<String>::new());
+        assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 
     #[test]
@@ -148,7 +148,7 @@ mod tests {
         let mut story = sample_history();
         story.acked(6, 1, 2);
         story.acked(7, 1, 3);
-        assert!(story.found(check)[0].contains("was acked by both"));
+        assert!(story.run_check(check)[0].contains("was acked by both"));
     }
 
     #[test]
@@ -156,14 +156,14 @@ mod tests {
         let mut story = sample_history();
         story.acked(6, 1, 2);
         story.delivered(7, 1, 3, 1, 7);
-        assert!(story.found(check)[0].contains("after #2 had acked it"));
+        assert!(story.run_check(check)[0].contains("after #2 had acked it"));
     }
 
     #[test]
     fn detects_a_successful_lease_extension_with_a_stale_token() {
         let mut story = sample_history();
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
-        let found = story.found(check);
+        let found = story.run_check(check);
         assert!(found[0].contains("after token 2 was issued"), "{found:?}");
         assert!(found[1].contains("whose lease #1 had ended"), "{found:?}");
     }

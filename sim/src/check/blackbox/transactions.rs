@@ -175,7 +175,7 @@ mod tests {
             body,
             bytes: crate::check::fixtures::BYTES,
         };
-        story.did(
+        story.record_completed_call(
             5,
             Call::Transact {
                 number: 3,
@@ -201,7 +201,7 @@ mod tests {
             story.delivered(6, 2, 2, 1, 8);
             story.delivered(6, 3, 3, 1, 9);
             story.empty(3);
-            assert_eq!(story.found(check), Vec::<String>::new());
+            assert_eq!(story.run_check(check), Vec::<String>::new());
         }
         for answer in [
             Answer::Refused("PRECONDITION_FAILED".into()),
@@ -211,7 +211,7 @@ mod tests {
             story.delivered(6, 1, 2, 2, 7);
             story.acked(6, 1, 2);
             story.empty(1);
-            assert_eq!(story.found(check), Vec::<String>::new());
+            assert_eq!(story.run_check(check), Vec::<String>::new());
         }
     }
 
@@ -259,7 +259,7 @@ mod tests {
         for (answer, act, says) in cases {
             let mut story = history_with_transaction(answer);
             act(&mut story);
-            let found = story.found(check);
+            let found = story.run_check(check);
             assert!(
                 found.len() == 1 && found[0].contains(says),
                 "found {found:?}, expected {says}"

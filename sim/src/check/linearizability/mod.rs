@@ -118,7 +118,7 @@ impl<'a> Witness<'a, '_> {
         }
     }
 
-    fn floor(&self, op: &Op<'_>) -> u64 {
+    fn min_witness_index(&self, op: &Op<'_>) -> u64 {
         self.floors.get(&op.id).copied().unwrap_or(0)
     }
 
@@ -142,7 +142,7 @@ impl<'a> Witness<'a, '_> {
             self.check_queue_list(op, queues, at);
             return None;
         }
-        self.write(op, at, answer)
+        self.check_write(op, at, answer)
     }
 
     /// Checks a read whose response includes the index at which it was served.
@@ -154,7 +154,7 @@ impl<'a> Witness<'a, '_> {
         answer: &'a Answer,
     ) -> Option<u64> {
         self.checked.reads += 1;
-        let floor = self.floor(op);
+        let floor = self.min_witness_index(op);
         if index < floor {
             let what = format!(
                 "#{} read at index {index}, but an earlier call had completed at index {floor}",
@@ -197,7 +197,10 @@ impl<'a> Witness<'a, '_> {
 
     /// The range of indexes at which a read may have been served.
     fn read_index_range(&self, op: &Op<'_>, at: Duration) -> (u64, u64) {
-        (self.floor(op), self.log.last_at(at).unwrap_or(0))
+        (
+            self.min_witness_index(op),
+            self.log.last_at(at).unwrap_or(0),
+        )
     }
 
     fn check_unknown_queue_error(&mut self, op: &Op<'_>, queue: &str, at: Duration) {

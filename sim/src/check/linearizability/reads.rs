@@ -101,11 +101,11 @@ fn compare_read(asked: &ServedRead<'_>, naive: &Naive) -> Result<(), String> {
     match (asked.call, asked.answer) {
         (Call::Backup, _) => Ok(()), // checked by its digest in `check/backups.rs`
         (Call::GetKv { key }, Answer::Kv(given)) => {
-            same_kv(given, naive.kv.get(&path(asked.namespace, key)))
+            check_kv_matches(given, naive.kv.get(&path(asked.namespace, key)))
         }
         (Call::Stat { queue }, Answer::Stat(given)) => {
             let (queue, sub) = find(queue)?;
-            same_stat(given, &view::stat(queue, sub, naive))
+            check_stat_matches(given, &view::stat(queue, sub, naive))
         }
         (
             Call::Peek {
@@ -117,7 +117,7 @@ fn compare_read(asked: &ServedRead<'_>, naive: &Naive) -> Result<(), String> {
             Answer::Peeked(given),
         ) => {
             let (queue, sub) = find(queue)?;
-            same_peek(given, naive, queue, sub, *from, *count, *state)
+            check_peek_matches(given, naive, queue, sub, *from, *count, *state)
         }
         (Call::ShowQueue { queue }, Answer::Shown(given)) => {
             let (row, sub) = find(queue)?;
@@ -130,7 +130,7 @@ fn compare_read(asked: &ServedRead<'_>, naive: &Naive) -> Result<(), String> {
                     sub.settings, row.created_at_ms
                 ));
             }
-            same_stat(
+            check_stat_matches(
                 given
                     .stat
                     .as_ref()
@@ -142,7 +142,7 @@ fn compare_read(asked: &ServedRead<'_>, naive: &Naive) -> Result<(), String> {
     }
 }
 
-fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
+fn check_kv_matches(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
     let given = given
         .entries
         .iter()
@@ -159,7 +159,7 @@ fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
     }
 }
 
-fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
+fn check_stat_matches(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     let oldest_age_ms = u64::try_from(given.oldest_age.as_millis()).map_err(|e| e.to_string())?;
     // The reported age also grows between log entries, but the leader keeps those gaps short.
     let age = expected.oldest_age_ms..=expected.oldest_age_ms + AGE_MS_MAX;
@@ -209,7 +209,7 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
 
 /// Compares a peek response with the reference model. A page may end early, but must not skip a
 /// message.
-fn same_peek(
+fn check_peek_matches(
     given: &quorate_client::Peeked,
     naive: &Naive,
     queue: &Queue,

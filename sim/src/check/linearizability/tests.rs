@@ -298,7 +298,7 @@ fn scenario() -> Scenario {
     let peek = scenario.peek();
     let shown = scenario.queue(1_000_001);
     scenario.story.stat(stat);
-    scenario.story.did(
+    scenario.story.record_completed_call(
         9,
         Call::Peek {
             queue: "q".into(),
@@ -312,14 +312,14 @@ fn scenario() -> Scenario {
         stat: Some(stat),
         ..shown.clone()
     };
-    scenario.story.did(
+    scenario.story.record_completed_call(
         9,
         Call::ShowQueue { queue: "q".into() },
         Answer::Shown(Box::new(show)),
     );
     scenario
         .story
-        .did(9, Call::ListQueues, Answer::Listed(vec![shown]));
+        .record_completed_call(9, Call::ListQueues, Answer::Listed(vec![shown]));
     let close = Op::CloseProducer(CloseProducer {
         producer: 1,
         epoch: 1,

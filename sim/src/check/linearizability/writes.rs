@@ -9,7 +9,7 @@ use quorate_machine::reply::{Refusal, Reply};
 
 use super::{CHECK, ORDER, Witness};
 use crate::check::history_index::{Fate, Op, send_outcome, settle_outcome};
-use crate::check::log_effects::{Done, Settled, Transacted, reason};
+use crate::check::log_effects::{Done, Settled, Transacted, reason_code};
 use crate::history::{Answer, Call, How};
 
 const ABSENT: &str = "absent";
@@ -22,13 +22,18 @@ type Candidate = (u64, bool);
 impl<'a> Witness<'a, '_> {
     /// Checks a completed write. Returns the index of the log entry that applied it, if the
     /// response implies that there is one.
-    pub(super) fn write(&mut self, op: &Op<'a>, at: Duration, answer: &Answer) -> Option<u64> {
-        let candidates = self.candidates(op, answer)?;
+    pub(super) fn check_write(
+        &mut self,
+        op: &Op<'a>,
+        at: Duration,
+        answer: &Answer,
+    ) -> Option<u64> {
+        let candidates = self.witness_candidates(op, answer)?;
         self.checked.writes += 1;
         self.pick_witness(op, at, answer, &candidates)
     }
 
-    fn candidates(&self, op: &Op<'_>, answer: &Answer) -> Option<Vec<Candidate>> {
+    fn witness_candidates(&self, op: &Op<'_>, answer: &Answer) -> Option<Vec<Candidate>> {
         let facts = self.facts;
         Some(match (op.call, answer) {
             (Call::Publish { body, queue, .. }, Answer::Receipt { position, .. }) => {
@@ -160,7 +165,7 @@ impl<'a> Witness<'a, '_> {
         answer: &Answer,
         candidates: &[Candidate],
     ) -> Option<u64> {
-        let floor = self.floor(op);
+        let floor = self.min_witness_index(op);
         let during = |index: &u64| {
             self.log
                 .get(*index)
@@ -451,7 +456,7 @@ fn matches_create(row: &Done<quorate_machine::command::CreateQueue>, answer: &An
                 && given.queue.created_at_ms == *created_at_ms
                 && super::reads::same_settings(&given.queue, Some(settings))
         }
-        (Err(refusal), Answer::Refused(given)) => reason(refusal) == given,
+        (Err(refusal), Answer::Refused(given)) => reason_code(refusal) == given,
         _ => false,
     }
 }

@@ -94,7 +94,7 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>, protocol: Protocol) {
             let ended = match protocol {
                 Protocol::Amqp => {
                     let publishing = publish(&gateway, &progress);
-                    try_join(publishing, relay(&gateway, &progress))
+                    try_join(publishing, forward_in_transactions(&gateway, &progress))
                         .await
                         .map(drop)
                 }
@@ -172,7 +172,7 @@ fn destination(number: u64) -> &'static str {
     if number.is_multiple_of(7) { DEAD } else { OUT }
 }
 
-async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
+async fn forward_in_transactions(gateway: &Gateway, progress: &Progress) -> Outcome {
     let mut peer = connect(gateway).await?;
     peer.call(&method!(
         Basic,

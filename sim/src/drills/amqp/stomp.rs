@@ -15,7 +15,10 @@ pub(super) async fn work(
 ) -> Outcome {
     // Set up the queues over AMQP, because STOMP cannot bind the dead-letter queue.
     connect(amqp).await?;
-    let both = futures::future::try_join(publish(gateway, progress), relay(gateway, progress));
+    let both = futures::future::try_join(
+        publish(gateway, progress),
+        forward_in_transactions(gateway, progress),
+    );
     both.await.map(drop)
 }
 
@@ -35,7 +38,7 @@ async fn publish(gateway: &Gateway, progress: &Progress) -> Outcome {
     }
 }
 
-async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
+async fn forward_in_transactions(gateway: &Gateway, progress: &Progress) -> Outcome {
     let mut peer = Peer::open(gateway).await?;
     let source = format!("/amq/queue/{IN}");
     let options = [

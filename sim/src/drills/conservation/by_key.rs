@@ -98,7 +98,7 @@ pub(super) fn set_granted(stage: &mut Stage, is_granted: bool) -> Outcome {
 
 /// Checks that dead letters on the working binding have already arrived. Then repairs the other
 /// bindings, and checks that their queues catch up.
-pub(super) fn finish(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
+pub(super) fn repair_bindings_and_check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
     let (even, odd) = confirmed
         .iter()
         .partition(|number| number.is_multiple_of(2));

@@ -107,7 +107,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         .into_iter()
         .chain(DIRECT)
         .try_for_each(|queue| check(stage, queue, &confirmed))?;
-    by_key::finish(stage, &confirmed)?;
+    by_key::repair_bindings_and_check(stage, &confirmed)?;
     kafka::check(stage, ROUNDS)?;
     ledger.check(stage).map(drop)
 }

@@ -48,7 +48,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.wait(ms(5000))?;
     let stored = ledger.check(stage)?;
     for node in NODES {
-        let length = length(stage, node)?;
+        let length = reported_queue_length(stage, node)?;
         if length != stored as u64 {
             return Err(format!(
                 "node {node} reports {length} of {stored} stored requests"
@@ -60,7 +60,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 }
 
 /// The queue's total length over all partitions, as `node` reports it.
-fn length(stage: &mut Stage, node: usize) -> Outcome<u64> {
+fn reported_queue_length(stage: &mut Stage, node: usize) -> Outcome<u64> {
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.operator_call("show the queue over HTTP", move |_| {
         let host = Rc::clone(&host);

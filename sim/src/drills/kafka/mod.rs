@@ -280,7 +280,7 @@ fn start_load(stage: &mut Stage) -> Rc<History> {
                         .map_err(describe_error),
                 )
             };
-            let read = async { report(follow(Peer::new(&host), history).await) };
+            let read = async { report(read_and_check_visibility(Peer::new(&host), history).await) };
             Box::pin(join3(join_all((0..WRITERS).map(transact)), write, read)).await;
             // Commit once and then abort, so that the compacted key's last record is an aborted
             // one.
@@ -297,7 +297,7 @@ fn start_load(stage: &mut Stage) -> Rc<History> {
 }
 
 /// Reads a partition while transactions are open.
-async fn follow(mut peer: Peer, history: &History) -> Outcome {
+async fn read_and_check_visibility(mut peer: Peer, history: &History) -> Outcome {
     let mut offset = 0;
     while !history.is_closed.get() {
         let mut numbers = Vec::new();
@@ -347,7 +347,7 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
             }
             for nth in 0..WRITERS {
                 offsets.push(
-                    group::committed(&mut peer, &writer::name(nth))
+                    group::committed(&mut peer, &writer::writer_name(nth))
                         .await
                         .map_err(describe_error)?,
                 );

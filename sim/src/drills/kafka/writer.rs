@@ -15,7 +15,7 @@ use super::peer::{Peer, Producer, topic};
 use super::{EVENTS, Fate, History, PLACES, PLAIN};
 use crate::drills::harness::ms;
 
-pub(super) fn name(writer: usize) -> String {
+pub(super) fn writer_name(writer: usize) -> String {
     format!("writer{writer}")
 }
 
@@ -35,7 +35,7 @@ async fn is_listed(operator: &Client, writer: usize) -> bool {
     let listed = operator.queues().kafka_transactions().await;
     listed.is_ok_and(|(open, _)| {
         open.iter()
-            .any(|transaction| transaction.id == name(writer))
+            .any(|transaction| transaction.id == writer_name(writer))
     })
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     fn id(&self) -> TransactionalId {
-        TransactionalId(name(self.nth).into())
+        TransactionalId(writer_name(self.nth).into())
     }
 
     /// Runs one transaction per call of `choose`: `Some(true)` commits, `Some(false)` aborts, and
@@ -91,7 +91,7 @@ impl Writer<'_> {
                 && matches!(
                     self.operator
                         .queues()
-                        .abort_kafka_transaction(&name(self.nth))
+                        .abort_kafka_transaction(&writer_name(self.nth))
                         .await,
                     Ok(true)
                 )
@@ -120,7 +120,7 @@ impl Writer<'_> {
         if self.history.below(4) == 0 {
             let again = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(self.id())
-                .with_group_id(group(&name(self.nth)));
+                .with_group_id(group(&writer_name(self.nth)));
             // This request succeeds only once the previous transaction is resolved in all
             // partitions.
             self.peer
@@ -144,7 +144,7 @@ impl Writer<'_> {
     /// Commits the number as the offset of the writer's group, within the transaction.
     async fn send_offset(&mut self, by: Producer, number: u64) -> Result<(), Code> {
         let id = self.id();
-        let group = group(&name(self.nth));
+        let group = group(&writer_name(self.nth));
         let add = AddOffsetsToTxnRequest::default()
             .with_transactional_id(id.clone())
             .with_group_id(group.clone());

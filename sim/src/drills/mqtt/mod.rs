@@ -20,7 +20,8 @@ use super::orders::bodies;
 use crate::disk::Loss;
 use crate::world::Seeded;
 use peer::{
-    DISCONNECT, PUBCOMP, PUBLISH_QOS_2, PUBREC, PUBREL, Peer, SUBSCRIBE, UNSUBSCRIBE, field,
+    DISCONNECT, PUBCOMP, PUBLISH_QOS_2, PUBREC, PUBREL, Peer, SUBSCRIBE, UNSUBSCRIBE,
+    length_prefixed,
 };
 
 /// Each name is both an MQTT topic and the queue that receives that topic's messages.
@@ -106,14 +107,14 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>) {
         let progress = Rc::clone(&progress);
         async move {
             let work = async {
-                visit(&gateway).await?;
+                connect_and_disconnect_cleanly(&gateway).await?;
                 progress.wills.update(|count| count + 1);
                 let number = progress.wills.get();
                 let idle = format!("idle-{number}");
                 let _idle = Peer::open(&gateway, &idle, Some((WILLS, number))).await?;
                 let mut reader = Peer::open(&gateway, "reader", None).await?;
                 if number == 1 {
-                    reader.send(SUBSCRIBE, &[&[0, 1], &field(NUMBERS), &[2]]);
+                    reader.send(SUBSCRIBE, &[&[0, 1], &length_prefixed(NUMBERS), &[2]]);
                     reader.next().await?;
                 }
                 let writer = Peer::open(&gateway, "writer", None).await?;
@@ -125,10 +126,10 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>) {
 }
 
 /// Connects with a will and disconnects cleanly, so that the will must be discarded.
-async fn visit(gateway: &Gateway) -> Outcome {
+async fn connect_and_disconnect_cleanly(gateway: &Gateway) -> Outcome {
     let mut peer = Peer::open(gateway, "visitor", Some((WILLS, 0))).await?;
-    peer.send(SUBSCRIBE, &[&[0, 1], &field("other"), &[1]]);
-    peer.send(UNSUBSCRIBE, &[&[0, 2], &field("other")]);
+    peer.send(SUBSCRIBE, &[&[0, 1], &length_prefixed("other"), &[1]]);
+    peer.send(UNSUBSCRIBE, &[&[0, 2], &length_prefixed("other")]);
     peer.send(DISCONNECT, &[]);
     while peer.next().await.is_ok() {}
     Ok(())
@@ -137,7 +138,10 @@ async fn visit(gateway: &Gateway) -> Outcome {
 async fn write(mut peer: Peer, progress: &Progress) -> Outcome {
     let publish = |peer: &mut Peer, number: u16| {
         let number = number.to_be_bytes();
-        peer.send(PUBLISH_QOS_2, &[&field(NUMBERS), &number, &number]);
+        peer.send(
+            PUBLISH_QOS_2,
+            &[&length_prefixed(NUMBERS), &number, &number],
+        );
     };
     for id in progress.unreleased.borrow().iter() {
         peer.send(PUBREL, &[&id.to_be_bytes()]);
@@ -176,7 +180,7 @@ async fn read(mut peer: Peer, progress: &Progress) -> Outcome {
             peer.send(PUBCOMP, &[&body]);
             continue;
         }
-        body.advance(field(NUMBERS).len());
+        body.advance(length_prefixed(NUMBERS).len());
         let id = body.get_u16();
         if progress.held.borrow_mut().insert(id) {
             progress.read.borrow_mut().push(body.get_u16());

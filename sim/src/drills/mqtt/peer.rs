@@ -25,7 +25,7 @@ pub(super) struct Peer {
     unsent: Vec<u8>,
 }
 
-pub(super) fn field(bytes: impl AsRef<[u8]>) -> Vec<u8> {
+pub(super) fn length_prefixed(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     let bytes = bytes.as_ref();
     [&(bytes.len() as u16).to_be_bytes(), bytes].concat()
 }
@@ -45,10 +45,24 @@ impl Peer {
             unsent: Vec::new(),
         };
         let flags = if will.is_some() { HAS_WILL } else { 0 };
-        let will = will.map(|(topic, number)| [field(topic), field(number.to_be_bytes())].concat());
+        let will = will.map(|(topic, number)| {
+            [
+                length_prefixed(topic),
+                length_prefixed(number.to_be_bytes()),
+            ]
+            .concat()
+        });
         let head = [4, flags, 0, 0];
         let will = will.unwrap_or_default();
-        peer.send(CONNECT, &[&field("MQTT"), &head, &field(client_id), &will]);
+        peer.send(
+            CONNECT,
+            &[
+                &length_prefixed("MQTT"),
+                &head,
+                &length_prefixed(client_id),
+                &will,
+            ],
+        );
         match peer.next().await?.1[..] {
             [_, 0] => Ok(peer),
             ref refusal => Err(format!("{client_id} was refused: {refusal:?}")),

@@ -70,7 +70,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         return Err(format!(
             "{why}; {:?}; {:?}",
             shard_placements(stage),
-            load(stage)?
+            read_cluster_load(stage)?
         ));
     }
     stage.wait(ms(STILL_MS))?;
@@ -88,7 +88,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         Ok(())
     };
     stays(stage)?;
-    let load = load(stage)?;
+    let load = read_cluster_load(stage)?;
     if load.namespaces.first().is_none_or(|it| it.name != NAMES[0]) {
         return Err(format!("the busy namespace is not the first in {load:?}"));
     }
@@ -97,7 +97,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     audit(stage)
 }
 
-fn load(stage: &mut Stage) -> Outcome<ClusterLoad> {
+fn read_cluster_load(stage: &mut Stage) -> Outcome<ClusterLoad> {
     stage.operator_call("read the load", async |client| {
         client.cluster().load().await
     })

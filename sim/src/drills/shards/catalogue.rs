@@ -40,12 +40,12 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     check_zones(stage)?;
     create_admin(stage)?;
     pause(stage, true)?;
-    founder_loses_its_disk(stage, shard)?;
+    wipe_first_host_of_shard(stage, shard)?;
     move_to_a_node_that_is_down(stage, shard)?;
     move_to_data_nodes(stage, shard)?;
-    new_namespace_on_slow_disks(stage)?;
+    create_namespace_on_slow_disks(stage)?;
     revoke_while_cut_off(stage)?;
-    leader_with_an_old_catalogue(stage, shard)?;
+    check_leader_with_stale_catalogue(stage, shard)?;
     serve_without_shard_0(stage)?;
     upgrade(stage)?;
     for id in layout(stage).shards.iter().map(|it| it.id) {
@@ -107,7 +107,7 @@ pub(in crate::drills) fn move_to_data_nodes(stage: &mut Stage, shard: u32) -> Ou
     }
 }
 
-fn founder_loses_its_disk(stage: &mut Stage, shard: u32) -> Outcome {
+fn wipe_first_host_of_shard(stage: &mut Stage, shard: u32) -> Outcome {
     stage.lose_disk(hosts(stage, shard)[0]);
     stage.wait(ms(1000))?;
     settle(stage)
@@ -131,7 +131,7 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
 
 /// Checks that a namespace exists once its creation is confirmed, even if its shard is slow to copy
 /// the catalogue.
-fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
+fn create_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     let shard = stage.operator_call("place a namespace", async |client| {
         place(&client, "trial").await
     })?;
@@ -219,7 +219,7 @@ fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
     }
 }
 
-fn leader_with_an_old_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
+fn check_leader_with_stale_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
     let lead = |stage: &mut Stage, node| {
         stage.operator_call_for(
             node,

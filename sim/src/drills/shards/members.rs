@@ -40,11 +40,11 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         return Err(format!("replicas were lost: {before:?} became {after:?}"));
     }
     pause(stage, false)?;
-    pass_over_a_member_without_kafka(stage)?;
+    check_member_without_kafka_stops_leading(stage)?;
     audit(stage)
 }
 
-fn pass_over_a_member_without_kafka(stage: &mut Stage) -> Outcome {
+fn check_member_without_kafka_stops_leading(stage: &mut Stage) -> Outcome {
     let lacking = *stage.rng.pick(&stage.members());
     for node in (0..ALL).filter(|node| *node != lacking) {
         restart_with_kafka(stage, node);

@@ -137,7 +137,7 @@ impl Progress {
                 .credit(PARTITIONS);
             if let Ok(mut consumer) = builder.session_timeout(ms(2000)).attach().await {
                 while let Some(Ok(delivery)) = consumer.next().await {
-                    self.note(delivery.value, delivery.token, delivery.partition());
+                    self.record_delivery(delivery.value, delivery.token, delivery.partition());
                     sleep(ms(50)).await;
                     drop(delivery.ack().await);
                 }
@@ -146,7 +146,7 @@ impl Progress {
         }
     }
 
-    fn note(&self, (key, number): Numbered, token: u64, partition: Option<u32>) {
+    fn record_delivery(&self, (key, number): Numbered, token: u64, partition: Option<u32>) {
         let last = self.handled[key].get();
         if number <= last {
             return;

@@ -27,19 +27,19 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     let relayed = start_relaying(stage)?;
     settle(stage)?;
 
-    cancel(stage, name)?;
-    let shard = cancel_late(stage, name)?.unwrap_or(shard);
+    start_and_cancel_split(stage, name)?;
+    let shard = cancel_split_late(stage, name)?.unwrap_or(shard);
     let first = split_until_done(stage, name, shard, false)?;
     split_until_done(stage, name, first, true)?;
     split_until_done(stage, "default@1", 0, true)?;
-    add_partition_meanwhile(stage)?;
+    add_partition_during_split(stage)?;
     let goal = relayed.get() + 5;
     stage.until("messages are relayed", |_| relayed.get() >= goal)?;
     check_relayed(stage, relayed.get())?;
     audit(stage)
 }
 
-fn begin(stage: &mut Stage, name: &'static str) -> Outcome<u32> {
+fn begin_split(stage: &mut Stage, name: &'static str) -> Outcome<u32> {
     stage.operator_call("begin a split", async move |client| {
         let cluster = client.with_timeout(SLOW).cluster();
         cluster.split_shard(&[name.into()], &[], true).await
@@ -47,7 +47,7 @@ fn begin(stage: &mut Stage, name: &'static str) -> Outcome<u32> {
 }
 
 /// Waits for the end of a split, and returns whether the namespaces have moved.
-fn await_end(stage: &mut Stage, target: u32) -> Outcome<bool> {
+fn await_split_end(stage: &mut Stage, target: u32) -> Outcome<bool> {
     let state = |stage: &Stage| {
         let split = layout(stage).split;
         let ended = split.filter(|it| it.target == target && !it.is_open());
@@ -59,7 +59,7 @@ fn await_end(stage: &mut Stage, target: u32) -> Outcome<bool> {
     Ok(state(stage) == Some(SplitState::Done))
 }
 
-fn cancel(stage: &mut Stage, name: &'static str) -> Outcome {
+fn start_and_cancel_split(stage: &mut Stage, name: &'static str) -> Outcome {
     let target = stage.operator_call("cancel a split", async move |client| {
         let cluster = client.with_timeout(SLOW).cluster();
         let names = [name.into()];
@@ -72,7 +72,7 @@ fn cancel(stage: &mut Stage, name: &'static str) -> Outcome {
         let begin = cluster.split_shard(&names, &[], true);
         Ok(futures::try_join!(begin, cancel)?.0)
     })?;
-    if await_end(stage, target)? {
+    if await_split_end(stage, target)? {
         return Err("a split was cancelled before its copy, but has completed".into());
     }
     stage.until("the target's replicas are deleted", |stage| {
@@ -83,7 +83,7 @@ fn cancel(stage: &mut Stage, name: &'static str) -> Outcome {
 
 /// Cancels a shard split at about the time when the source hands over the namespace. Returns the
 /// new shard's id if the split completed anyway.
-fn cancel_late(stage: &mut Stage, name: &'static str) -> Outcome<Option<u32>> {
+fn cancel_split_late(stage: &mut Stage, name: &'static str) -> Outcome<Option<u32>> {
     let delay = ms(stage.rng.below(60));
     let target = stage.operator_call("cancel a split late", move |client| async move {
         let cluster = client.with_timeout(SLOW).cluster();
@@ -96,7 +96,7 @@ fn cancel_late(stage: &mut Stage, name: &'static str) -> Outcome<Option<u32>> {
         cluster.cancel_split().await?;
         Ok(target)
     })?;
-    let has_moved = await_end(stage, target)?;
+    let has_moved = await_split_end(stage, target)?;
     if layout(stage).shard(target).is_some() != has_moved {
         return Err(format!("the outcome is not that of {:?}", layout(stage)));
     }
@@ -115,14 +115,14 @@ fn split_until_done(
 ) -> Outcome<u32> {
     let mut attempts = 0;
     let target = loop {
-        let target = begin(stage, name)?;
+        let target = begin_split(stage, name)?;
         attempts += 1;
         for node in 0..stage.world.nodes.len() {
             if has_faults && attempts <= 2 && stage.rng.percent(50) {
                 stage.fail_power_within(node, 300);
             }
         }
-        if await_end(stage, target)? {
+        if await_split_end(stage, target)? {
             break target;
         }
         if !has_faults || attempts > 3 {
@@ -149,7 +149,7 @@ fn split_until_done(
 }
 
 /// Checks that a partition added while partition 0 is moving out of shard 0 is not left in shard 0.
-fn add_partition_meanwhile(stage: &mut Stage) -> Outcome {
+fn add_partition_during_split(stage: &mut Stage) -> Outcome {
     let name = "annex";
     let (target, shards) = stage.operator_call("add a partition", move |client| async move {
         let client = client.with_timeout(SLOW);

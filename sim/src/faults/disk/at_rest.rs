@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{FaultContext, any_replica, flip, parts, paths};
+use super::{FaultContext, any_replica, corruptible_ranges, flip_random_bit, victim_paths};
 use crate::disk::{Bytes, Image, Loss};
 use crate::faults::Injector;
 use crate::plan::{Damage, Victim};
@@ -27,18 +27,18 @@ impl AtRest {
     }
 
     fn corrupt(&self, image: &mut Image, replica: &Path, rng: &mut Rng) {
-        for path in paths(replica, self.victim, |path| image.files.contains_key(path)) {
+        for path in victim_paths(replica, self.victim, |path| image.files.contains_key(path)) {
             image.damage(&path, |file| corrupt(&path, file, self.damage, rng));
         }
     }
 }
 
 fn corrupt(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
-    let parts = parts(path, &file.bytes);
+    let parts = corruptible_ranges(path, &file.bytes);
     match damage {
         Damage::Flip(bits) => {
             for _ in 0..bits {
-                flip(&mut file.bytes, &parts, rng);
+                flip_random_bit(&mut file.bytes, &parts, rng);
             }
         }
         Damage::Truncate(thousandths) => file.resize(file.bytes.len() as u64 * thousandths / 1000),
@@ -49,7 +49,7 @@ fn corrupt(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
                 let len = from
                     .len()
                     .min(file.bytes.len() - to)
-                    .min(parts_len(&parts, to));
+                    .min(len_of_range_at(&parts, to));
                 file.bytes.copy_within(from.start..from.start + len, to);
             }
         }
@@ -57,7 +57,7 @@ fn corrupt(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
 }
 
 /// The length of the range in `parts` that begins at `start`, or 0 if there is none.
-fn parts_len(parts: &[std::ops::Range<usize>], start: usize) -> usize {
+fn len_of_range_at(parts: &[std::ops::Range<usize>], start: usize) -> usize {
     parts
         .iter()
         .find(|part| part.start == start)

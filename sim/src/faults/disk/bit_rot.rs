@@ -1,7 +1,7 @@
 //! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files it
 //! changes only stored values, because a corrupt B-tree could crash the simulator.
 
-use super::{FaultContext, any_replica, flip, parts, paths};
+use super::{FaultContext, any_replica, corruptible_ranges, flip_random_bit, victim_paths};
 use crate::faults::Injector;
 use crate::plan::Victim;
 
@@ -28,15 +28,15 @@ impl Injector for Rot {
         }
         let medium = node.medium();
         let mut medium = medium.borrow_mut();
-        for path in paths(&replica, self.victim, |path| {
+        for path in victim_paths(&replica, self.victim, |path| {
             medium.root.join(path).exists()
         }) {
             let Some(mut file) = medium.read_file(&path) else {
                 continue;
             };
-            let parts = parts(&path, &file);
+            let parts = corruptible_ranges(&path, &file);
             for _ in 0..self.bits {
-                if let Some((at, byte)) = flip(&mut file, &parts, site.rng) {
+                if let Some((at, byte)) = flip_random_bit(&mut file, &parts, site.rng) {
                     medium.inject_bit_rot(&path, at as u64, &[byte]);
                 }
             }

@@ -49,7 +49,7 @@ fn any_replica(site: &mut FaultContext<'_>, node: usize) -> PathBuf {
 
 /// The files that `victim` refers to in a replica's directory. For the state database, only its
 /// current generation.
-fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
+fn victim_paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     match victim {
         Victim::Log => {
             let all = (1..SEGMENTS_MAX).map(|number| replica.join(format!("log/segment-{number}")));
@@ -71,12 +71,12 @@ fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<
 
 /// The byte ranges that may be corrupted: the values of an LMDB file, the batches of a log segment,
 /// or all of any other file.
-fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
+fn corruptible_ranges(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
     if path.extension().is_some_and(|e| e == "mdb") {
         return pages::values(file);
     }
     if path.parent().is_some_and(|dir| dir.ends_with("log")) {
-        return batches(file);
+        return batch_ranges(file);
     }
     std::iter::once(0..file.len())
         .filter(|part| !part.is_empty())
@@ -85,7 +85,7 @@ fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
 
 /// The byte ranges of a log segment's batches, except the last. Damage to the last batch would look
 /// like a torn write, and a real drive does not lose what it has just written synchronously.
-fn batches(file: &[u8]) -> Vec<Range<usize>> {
+fn batch_ranges(file: &[u8]) -> Vec<Range<usize>> {
     let u32_at = |at: usize| {
         file.get(at..at + 4)
             .map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]))
@@ -103,7 +103,7 @@ fn batches(file: &[u8]) -> Vec<Range<usize>> {
 }
 
 /// Flips a random bit in one of the ranges. Returns the byte's offset and new value.
-fn flip(file: &mut [u8], parts: &[Range<usize>], rng: &mut Rng) -> Option<(usize, u8)> {
+fn flip_random_bit(file: &mut [u8], parts: &[Range<usize>], rng: &mut Rng) -> Option<(usize, u8)> {
     let full: Vec<&Range<usize>> = parts.iter().filter(|part| !part.is_empty()).collect();
     if full.is_empty() {
         return None;

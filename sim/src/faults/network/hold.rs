@@ -1,7 +1,7 @@
 //! Holds back network messages and then delivers them in a burst, even if their senders have timed
 //! out by then.
 
-use super::{FaultContext, pairs, pairs_of};
+use super::{FaultContext, all_host_pairs, links_of_host};
 use crate::faults::Injector;
 use crate::plan::Target;
 
@@ -23,7 +23,7 @@ impl Hold {
 impl Injector for Hold {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let host = self.whom.map(|whom| site.find(whom));
-        self.pairs = host.map_or_else(|| pairs(site), |host| pairs_of(site, host));
+        self.pairs = host.map_or_else(|| all_host_pairs(site), |host| links_of_host(site, host));
         for (a, b) in &self.pairs {
             site.world.net.hold(&mut site.world.sim, *a, *b);
         }

@@ -1,6 +1,6 @@
 //! Drops network messages at random.
 
-use super::{FaultContext, pairs};
+use super::{FaultContext, all_host_pairs};
 use crate::faults::Injector;
 
 /// Random message loss.
@@ -14,7 +14,7 @@ impl Loss {
     }
 
     fn set_loss_rate(&self, site: &mut FaultContext<'_>, rate: Option<u32>) {
-        for pair in pairs(site) {
+        for pair in all_host_pairs(site) {
             site.world
                 .net
                 .set_loss_rate(&mut site.world.sim, pair, site.number, rate);

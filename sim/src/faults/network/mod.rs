@@ -18,7 +18,7 @@ pub(super) use uneven_latency::Spread;
 use super::FaultContext;
 
 /// All pairs of hosts, each once.
-fn pairs(site: &FaultContext<'_>) -> Vec<(usize, usize)> {
+fn all_host_pairs(site: &FaultContext<'_>) -> Vec<(usize, usize)> {
     let hosts = site.world.net.hosts();
     (0..hosts)
         .flat_map(|a| (a + 1..hosts).map(move |b| (a, b)))
@@ -26,7 +26,7 @@ fn pairs(site: &FaultContext<'_>) -> Vec<(usize, usize)> {
 }
 
 /// The links of one host.
-fn pairs_of(site: &FaultContext<'_>, host: usize) -> Vec<(usize, usize)> {
+fn links_of_host(site: &FaultContext<'_>, host: usize) -> Vec<(usize, usize)> {
     (0..site.world.net.hosts())
         .filter(|other| *other != host)
         .map(|other| (host, other))

@@ -1,12 +1,12 @@
 //! Computes which network links to cut for each kind of partition, such as an isolated node or a
 //! one-way failure.
 
-use super::{FaultContext, pairs_of};
+use super::{FaultContext, links_of_host};
 use crate::plan::{Shape, Target};
 
 type Cuts = Vec<(usize, usize)>;
 
-fn both_ways(pairs: impl IntoIterator<Item = (usize, usize)>) -> Cuts {
+fn cuts_in_both_directions(pairs: impl IntoIterator<Item = (usize, usize)>) -> Cuts {
     pairs
         .into_iter()
         .flat_map(|(a, b)| [(a, b), (b, a)])
@@ -14,16 +14,16 @@ fn both_ways(pairs: impl IntoIterator<Item = (usize, usize)>) -> Cuts {
 }
 
 /// Cuts both directions between each pair of nodes for which `is_cut` is true.
-fn among_nodes(nodes: usize, is_cut: impl Fn(usize, usize) -> bool) -> Cuts {
+fn cuts_between_nodes(nodes: usize, is_cut: impl Fn(usize, usize) -> bool) -> Cuts {
     let pairs = (0..nodes).flat_map(|a| (a + 1..nodes).map(move |b| (a, b)));
-    both_ways(pairs.filter(|(a, b)| is_cut(*a, *b)))
+    cuts_in_both_directions(pairs.filter(|(a, b)| is_cut(*a, *b)))
 }
 
 /// Leaves each node connected to its neighbours on a ring, so that each reaches a different
 /// majority.
-pub(super) fn ring(nodes: usize) -> Cuts {
+pub(super) fn ring_cuts(nodes: usize) -> Cuts {
     let reach = (nodes / 2).div_ceil(2);
-    among_nodes(nodes, |a, b| (b - a).min(nodes - (b - a)) > reach)
+    cuts_between_nodes(nodes, |a, b| (b - a).min(nodes - (b - a)) > reach)
 }
 
 /// Returns the directed links to cut, and a description.
@@ -34,37 +34,37 @@ pub(super) fn cuts(shape: &Shape, site: &mut FaultContext<'_>) -> (Cuts, String)
     let mut find = |site: &mut FaultContext<'_>, whom: Target| *who.insert(site.find(whom));
     let cuts = match shape {
         Shape::Halves(half) => {
-            let mut cuts = among_nodes(nodes, |a, b| half.contains(&a) != half.contains(&b));
+            let mut cuts = cuts_between_nodes(nodes, |a, b| half.contains(&a) != half.contains(&b));
             for client in nodes..hosts {
                 let side = site.rng.below(3); // 0: the client reaches both sides
                 let hidden =
                     (0..nodes).filter(|node| side > 0 && half.contains(node) == (side == 1));
-                cuts.extend(both_ways(hidden.map(|node| (client, node))));
+                cuts.extend(cuts_in_both_directions(hidden.map(|node| (client, node))));
             }
             cuts
         }
         Shape::One { whom, clients } => {
             let alone = find(site, *whom);
-            let others = pairs_of(site, alone)
+            let others = links_of_host(site, alone)
                 .into_iter()
                 .filter(|(_, other)| *clients || *other < nodes);
-            both_ways(others)
+            cuts_in_both_directions(others)
         }
-        Shape::Ring => ring(nodes),
-        Shape::Bridge { bridge, half } => among_nodes(nodes, |a, b| {
+        Shape::Ring => ring_cuts(nodes),
+        Shape::Bridge { bridge, half } => cuts_between_nodes(nodes, |a, b| {
             ![a, b].contains(bridge) && half.contains(&a) != half.contains(&b)
         }),
         Shape::Star(whom) => {
             let centre = find(site, *whom);
-            among_nodes(nodes, |a, b| ![a, b].contains(&centre))
+            cuts_between_nodes(nodes, |a, b| ![a, b].contains(&centre))
         }
         Shape::Mute(whom) => {
             let mute = find(site, *whom);
-            pairs_of(site, mute)
+            links_of_host(site, mute)
         }
         Shape::Deaf(whom) => {
             let deaf = find(site, *whom);
-            pairs_of(site, deaf)
+            links_of_host(site, deaf)
                 .into_iter()
                 .map(|(deaf, other)| (other, deaf))
                 .collect()
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn ring_partition_gives_each_node_a_different_majority() {
         for nodes in [5, 7] {
-            let cuts = ring(nodes);
+            let cuts = ring_cuts(nodes);
             let seen: Vec<_> = (0..nodes)
                 .map(|a| reachable_from(nodes, &cuts, a))
                 .collect();
@@ -108,6 +108,6 @@ mod tests {
                 "{seen:?}"
             );
         }
-        assert!(ring(1).is_empty() && ring(3).is_empty());
+        assert!(ring_cuts(1).is_empty() && ring_cuts(3).is_empty());
     }
 }

@@ -1,6 +1,6 @@
 //! Adds latency to all network links of one host.
 
-use super::{FaultContext, pairs_of};
+use super::{FaultContext, links_of_host};
 use crate::faults::Injector;
 use crate::plan::Target;
 use crate::world::Latency;
@@ -25,7 +25,7 @@ impl Slow {
 impl Injector for Slow {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let host = site.find(self.whom);
-        self.pairs = pairs_of(site, host);
+        self.pairs = links_of_host(site, host);
         for pair in &self.pairs {
             site.world
                 .net

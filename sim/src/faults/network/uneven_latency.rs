@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{FaultContext, pairs};
+use super::{FaultContext, all_host_pairs};
 use crate::faults::Injector;
 
 /// A different latency on each link.
@@ -19,7 +19,7 @@ impl Spread {
 impl Injector for Spread {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let greatest = self.greatest.as_millis() as u64;
-        for pair in pairs(site) {
+        for pair in all_host_pairs(site) {
             let least = site.rng.below(greatest + 1);
             let latency = (
                 Duration::from_millis(least),
@@ -33,7 +33,7 @@ impl Injector for Spread {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        for pair in pairs(site) {
+        for pair in all_host_pairs(site) {
             site.world
                 .net
                 .set_latency(&mut site.world.sim, pair, site.number, None);

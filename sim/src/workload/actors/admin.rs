@@ -58,14 +58,14 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
             15 => {
                 drop(upkeep::call(&cx, &format!("n{}", rng.between(1, 3)), rng.percent(25)).await)
             }
-            _ => use_scratch(&cx, &mut rng, &name).await,
+            _ => use_scratch_queue(&cx, &mut rng, &name).await,
         }
         cx.think(&mut rng, plan.every_ms).await;
     }
 }
 
 /// Creates a temporary queue, uses it, and sometimes deletes it while it is in use.
-async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
+async fn use_scratch_queue(cx: &Cx, rng: &mut Rng, name: &str) {
     let settings = QueuePlan {
         name: name.to_owned(),
         total: rng.percent(20),

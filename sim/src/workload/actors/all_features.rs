@@ -57,7 +57,7 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
             2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
             2..=4 => {
                 let name = random_sub(&mut rng);
-                let settings = settings(&mut rng, other);
+                let settings = random_subscription_settings(&mut rng, other);
                 drop(create_subscription::call(&cx, queue, name, &settings).await);
             }
             5 => inspect(&cx, &mut rng, queue).await,
@@ -81,11 +81,17 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
             12..=15 => {
                 let in_ms = rng.percent(60).then(|| rng.magnitude(1, 4000));
                 let message = match rng.percent(30) {
-                    true => Which::Id(id(&mut rng)),
+                    true => Which::Id(random_message_id(&mut rng)),
                     false => Which::At(rng.between(1, 60)),
                 };
                 drop(
-                    reschedule::call(&at_any_partition(&cx, &mut rng), queue, message, in_ms).await,
+                    reschedule::call(
+                        &bind_to_random_partition(&cx, &mut rng),
+                        queue,
+                        message,
+                        in_ms,
+                    )
+                    .await,
                 );
             }
             16 => {
@@ -101,9 +107,17 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
                 let redrive = rng.percent(70);
                 drop(unpark::call(&cx, queue, random_sub(&mut rng), &which, redrive, 0).await);
             }
-            20 | 21 => transacting::read_kv(&at_any_partition(&cx, &mut rng), &mut rng).await,
+            20 | 21 => {
+                transacting::read_kv(&bind_to_random_partition(&cx, &mut rng), &mut rng).await
+            }
             22..=25 => {
-                transacting::run(&at_any_partition(&cx, &mut rng), &mut rng, queue, &[]).await
+                transacting::run(
+                    &bind_to_random_partition(&cx, &mut rng),
+                    &mut rng,
+                    queue,
+                    &[],
+                )
+                .await
             }
             26..=32 => publish(&cx, &mut rng, &plan.queue, &mut producer).await,
             _ => consume_and_settle(&cx, &mut rng, queue).await,
@@ -126,7 +140,7 @@ async fn inspect(cx: &Cx, rng: &mut Rng, queue: &str) {
         _ => {
             let position = rng.between(1, 40);
             let count = rng.between(0, 20);
-            let there = at_any_partition(cx, rng);
+            let there = bind_to_random_partition(cx, rng);
             drop(read::call(&there, queue, position, count).await);
             drop(simple::trace(&there, queue, position).await);
         }
@@ -138,7 +152,7 @@ fn random_sub(rng: &mut Rng) -> &'static str {
 }
 
 /// Draws a message id from a small set, so that ids collide.
-fn id(rng: &mut Rng) -> String {
+fn random_message_id(rng: &mut Rng) -> String {
     format!("id-{}", rng.below(8))
 }
 
@@ -147,7 +161,7 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
     let priorities = rng.percent(30);
     let default_subscription = match priorities {
         true => SubscriptionSettings::default(),
-        false => settings(rng, other),
+        false => random_subscription_settings(rng, other),
     };
     let ttl = rng
         .percent(30)
@@ -182,7 +196,7 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
         settings,
         default_subscription,
     };
-    cx.create_spread(queue, random_partition_count(cx, rng), new)
+    cx.create_queue_across_partitions(queue, random_partition_count(cx, rng), new)
         .await
 }
 
@@ -195,7 +209,7 @@ fn random_partition_count(cx: &Cx, rng: &mut Rng) -> u32 {
 }
 
 /// Returns this actor's context, bound to a random partition if the namespace is partitioned.
-fn at_any_partition(cx: &Cx, rng: &mut Rng) -> Cx {
+fn bind_to_random_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     match cx.shared.plan.layout.partitions {
         0 => cx.clone(),
         _ => cx.at(cx.site.at(random_partition_count(cx, rng) - 1)),
@@ -231,7 +245,7 @@ fn random_retention(rng: &mut Rng) -> Retain {
 }
 
 /// Draws subscription settings. Some combinations are contradictory and get rejected.
-fn settings(rng: &mut Rng, other: &str) -> SubscriptionSettings {
+fn random_subscription_settings(rng: &mut Rng, other: &str) -> SubscriptionSettings {
     let order = *rng.pick(&[
         DeliveryOrder::None,
         DeliveryOrder::Total,
@@ -320,7 +334,7 @@ async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer
     for _ in 0..rng.between(1, 6) {
         let mut message = Message::new(Bytes::from_static(b"m")).key(*rng.pick(keys));
         if rng.percent(30) {
-            message = message.id(id(rng));
+            message = message.id(random_message_id(rng));
         }
         if rng.percent(40) {
             message = message.subject(*rng.pick(&["work.done", "work.done.twice", "play"]));

@@ -34,16 +34,16 @@ pub(super) async fn run(cx: Cx, plan: BulkPlan, mut rng: Rng) {
     while !cx.is_stopping() {
         cx.think(&mut rng, plan.every_ms).await;
         if rng.percent(plan.long_percent) {
-            large_requests(&cx, &plan, &mut rng).await;
+            send_large_requests(&cx, &plan, &mut rng).await;
         } else {
-            bulk_operation(&cx, &plan, &mut rng).await;
+            run_bulk_operation(&cx, &plan, &mut rng).await;
         }
     }
 }
 
 /// Fills the queue, and then makes all messages fall due, expire, or be purged, skipped, deleted or
 /// unparked together.
-async fn bulk_operation(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
+async fn run_bulk_operation(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     let order = *rng.pick(&[DeliveryOrder::None, DeliveryOrder::Key]);
     let dead = rng.percent(50).then(|| DEAD.to_owned());
     let settings = SubscriptionSettings {
@@ -101,7 +101,9 @@ async fn create(cx: &Cx, settings: SubscriptionSettings) {
         queues.create(DEAD, QueueSettings::default()),
     ))
     .await;
-    let _ = cx.create_spread(QUEUE, u32::MAX, settings.into()).await;
+    let _ = cx
+        .create_queue_across_partitions(QUEUE, u32::MAX, settings.into())
+        .await;
 }
 
 /// Publishes with a random batch size, since a message costs more work alone than in a large batch.
@@ -160,7 +162,7 @@ async fn consume_and_park(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
 
 /// Sends large requests concurrently: messages with headers, and transactions with values, close to
 /// the size limit.
-async fn large_requests(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
+async fn send_large_requests(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     create(cx, SubscriptionSettings::default()).await;
     let value = Bytes::from(vec![b'v'; LARGE_BYTES]);
     let transactions = (0..rng.between(1, plan.long_max)).map(|nth| {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::consumer_batch::BatchProcessor;
-use super::{NoDelivery, fill, next};
+use super::{NoDelivery, next, take_buffered_deliveries};
 use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::context::{Cx, STOP_CHECK_INTERVAL};
@@ -23,7 +23,7 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
     let queue = cx.shared.plan.queues[plan.queue].clone();
     while !cx.is_stopping() {
         if let Some(mut consumer) = attach_consumer(&cx, &queue, &plan, &mut rng).await {
-            let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
+            let left = run_session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
             if matches!(left, SessionEnd::ByPlan) && !rng.percent(plan.abandon_percent) {
                 // Ignore the result here, because the history records it.
                 let _ = simple::detach(&cx, &queue.name, consumer).await;
@@ -55,7 +55,7 @@ async fn attach_consumer(
     }
 }
 
-async fn session(
+async fn run_session(
     cx: &Cx,
     queue: &QueuePlan,
     plan: &ConsumerPlan,
@@ -74,7 +74,7 @@ async fn session(
             Err(NoDelivery::Over) => return SessionEnd::AtOnce,
         };
         stay -= 1;
-        fill(
+        take_buffered_deliveries(
             cx,
             &queue.name,
             consumer,

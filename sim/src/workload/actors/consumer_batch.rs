@@ -13,7 +13,7 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::operations::{Consumer, Delivery, ack, extend, release, retry};
 use crate::workload::plan::{Mix, QueuePlan};
-use crate::workload::settle::{await_batched, is_certain};
+use crate::workload::settle::{await_batched, is_outcome_known};
 
 /// The longest lease that a consumer waits out in order to acknowledge late.
 const LATE_MAX: Duration = Duration::from_secs(8);
@@ -97,7 +97,7 @@ impl BatchProcessor<'_> {
     async fn settle_in_order(&mut self, hand: Vec<Delivery>) -> bool {
         for delivery in hand {
             match self.settle_one(delivery).await {
-                Some(answer) if is_certain(&answer) => {}
+                Some(answer) if is_outcome_known(&answer) => {}
                 _ => return false,
             }
         }
@@ -123,7 +123,7 @@ impl BatchProcessor<'_> {
         }
         if let Some((delivery, action)) = other {
             match self.perform(delivery, action).await {
-                Some(answer) if is_certain(&answer) => {}
+                Some(answer) if is_outcome_known(&answer) => {}
                 _ => return false,
             }
         }

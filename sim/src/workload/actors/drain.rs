@@ -7,7 +7,7 @@ use futures::future::join_all;
 use quorate_client::{MessageState, Peek, Selector};
 
 use super::all_features::is_model_queue;
-use super::{NoDelivery, fill, next};
+use super::{NoDelivery, next, take_buffered_deliveries};
 use crate::workload::context::Cx;
 use crate::workload::flows;
 use crate::workload::operations::{ack, attach, peek, simple, unpark};
@@ -25,21 +25,26 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) async fn run(cx: Cx) {
     let plan = &cx.shared.plan;
     let draining = async {
-        join_all(plan.sites().into_iter().map(|site| empty_site(cx.at(site)))).await;
+        join_all(
+            plan.sites()
+                .into_iter()
+                .map(|site| drain_all_queues(cx.at(site))),
+        )
+        .await;
         cx.shared.set_drained();
     };
     let serving = async {
         if plan.layout.has_flows {
-            flows::serve(&cx.at(Site::whole(plan.layout.home()))).await;
+            flows::serve(&cx.at(Site::whole(plan.layout.busiest_namespace()))).await;
         }
     };
     futures::join!(Box::pin(draining), Box::pin(serving));
 }
 
-async fn empty_site(cx: Cx) {
+async fn drain_all_queues(cx: Cx) {
     let is_here = |name: &String| match cx.shared.plan.find_queue(name) {
         Some(site) => site == cx.site,
-        None => cx.site.partition.is_none() && !flows::is_flow(name),
+        None => cx.site.partition.is_none() && !flows::is_flow_queue(name),
     };
     loop {
         if let Ok(queues) = simple::list_queues(&cx).await {
@@ -68,7 +73,7 @@ async fn drain_queue(cx: &Cx, queue: &str) {
         match next(cx, queue, &mut consumer, WAIT).await {
             Ok(delivery) => {
                 let mut hand = vec![delivery];
-                fill(cx, queue, &mut consumer, &mut hand, BATCH_MAX);
+                take_buffered_deliveries(cx, queue, &mut consumer, &mut hand, BATCH_MAX);
                 let batched = hand
                     .into_iter()
                     .map(|delivery| ack::enqueue(cx, queue, delivery))

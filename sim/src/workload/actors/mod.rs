@@ -82,7 +82,13 @@ async fn next(
 }
 
 /// Takes deliveries that have already arrived, until `hand` holds `most`.
-fn fill(cx: &Cx, queue: &str, consumer: &mut Consumer, hand: &mut Vec<Delivery>, most: usize) {
+fn take_buffered_deliveries(
+    cx: &Cx,
+    queue: &str,
+    consumer: &mut Consumer,
+    hand: &mut Vec<Delivery>,
+    most: usize,
+) {
     while hand.len() < most
         && let Some(Ok(delivery)) = consumer.try_next()
     {

@@ -75,7 +75,7 @@ pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>,
 impl Producer {
     /// Whether the producer has unconfirmed messages whose outcome it can still learn.
     fn has_resolvable_messages(&self) -> bool {
-        self.resolves && self.outbox.borrow().has_open()
+        self.resolves && self.outbox.borrow().has_unconfirmed()
     }
 
     /// Opens the session, and also returns the messages to resend.

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{NoDelivery, fill, next};
+use super::{NoDelivery, next, take_buffered_deliveries};
 use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::context::Cx;
@@ -50,7 +50,7 @@ pub(super) async fn run(cx: Cx, plan: RecreatePlan, mut rng: Rng) {
         match rng.below(10) {
             0..=3 => send(&cx, &mut rng, queue, &mut own).await,
             4..=6 => consume_some(&cx, &mut rng, queue, plan.keep as usize, &mut own).await,
-            7 => step(&cx, &mut rng, &mut own).await,
+            7 => ack_and_publish_in_transaction(&cx, &mut rng, &mut own).await,
             8 => settle(&cx, &mut rng, &mut own).await,
             _ => end_consumer_session(&cx, &mut rng, &mut own).await,
         }
@@ -152,7 +152,7 @@ async fn consume_some(
         }
     };
     if !got.is_empty() {
-        fill(cx, queue, consumer, &mut got, rng.between(1, 6) as usize);
+        take_buffered_deliveries(cx, queue, consumer, &mut got, rng.between(1, 6) as usize);
     }
     for delivery in got {
         if rng.percent(40) && own.hand.len() < keep {
@@ -187,7 +187,7 @@ async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
 
 /// Runs a workflow step: acknowledges some held deliveries and publishes messages in one
 /// transaction. It sometimes has a precondition that must fail, or targets a missing queue.
-async fn step(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
+async fn ack_and_publish_in_transaction(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     let some = rng.below(own.hand.len() as u64 + 1).min(3) as usize;
     let hand: Vec<(&'static str, Delivery)> = own.hand.drain(..some).collect();
     let mut queues = Vec::new();

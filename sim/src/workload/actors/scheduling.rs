@@ -19,7 +19,7 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
         match rng.below(10) {
             // Create the queue late: schedules that fall due before it exists must wait for it.
             0 => drop(
-                cx.create_spread(QUEUE, u32::MAX, QueueSettings::default().into())
+                cx.create_queue_across_partitions(QUEUE, u32::MAX, QueueSettings::default().into())
                     .await,
             ),
             // Never reuse a name: the new schedule's first due time could equal the old one's last.

@@ -132,7 +132,7 @@ async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), A
     let needed = [Permission::Publish, Permission::Peek, Permission::Manage];
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);
     drop(simple::create_user(cx, GUEST, Vec::new()).await);
-    update_user::call(cx, GUEST, tap_grant(cx, &needed), true).await?;
+    update_user::call(cx, GUEST, forwarding_queues_grant(cx, &needed), true).await?;
     cx.management_call(
         COPIES,
         "create_queue",
@@ -164,7 +164,7 @@ async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), A
         .await?;
     for lost in [None, None, Some(*rng.pick(&needed))] {
         if let Some(lost) = lost {
-            update_user::call(cx, GUEST, tap_grant(cx, &[lost]), false).await?;
+            update_user::call(cx, GUEST, forwarding_queues_grant(cx, &[lost]), false).await?;
         }
         let publish = cx
             .client
@@ -176,7 +176,7 @@ async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), A
     Ok(())
 }
 
-fn tap_grant(cx: &Cx, permissions: &[Permission]) -> Grant {
+fn forwarding_queues_grant(cx: &Cx, permissions: &[Permission]) -> Grant {
     Grant {
         namespace: cx.site.namespace.into(),
         ..Grant::queue("model-tap*", permissions.iter().copied())

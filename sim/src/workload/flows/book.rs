@@ -105,7 +105,7 @@ struct Item {
 
 impl Item {
     /// The name of the check specific to this kind of item, or `otherwise`.
-    fn check(&self, otherwise: &'static str) -> &'static str {
+    fn check_name(&self, otherwise: &'static str) -> &'static str {
         match self.kind {
             Kind::FanIn { .. } => "fan-in",
             Kind::Wait { .. } => "signal",
@@ -238,7 +238,7 @@ impl Pages {
             let check = if is_input {
                 "flow-once"
             } else {
-                item.check("flow-once")
+                item.check_name("flow-once")
             };
             self.record_violation(
                 "P5",
@@ -391,7 +391,7 @@ impl Pages {
             .take_while(|(_, item)| item.began < before)
         {
             if item.output.is_none() && self.must_finish(item) {
-                first.entry(item.check("flow-lost")).or_insert(number);
+                first.entry(item.check_name("flow-lost")).or_insert(number);
             }
         }
         let describe =
@@ -451,7 +451,7 @@ impl Pages {
 
     /// Records the ledger queue's new partition count. Unfinished work items may now end in other
     /// partitions.
-    pub(crate) fn raise_ledger(&mut self, partitions: u32) {
+    pub(crate) fn record_ledger_repartition(&mut self, partitions: u32) {
         self.ledger_partitions = partitions;
         let unfinished = self
             .items
@@ -489,7 +489,7 @@ impl Pages {
             .filter(|item| item.output.is_some() && !item.is_void)
         {
             *counts
-                .entry(item.check("flow-once").to_owned())
+                .entry(item.check_name("flow-once").to_owned())
                 .or_default() += 1;
         }
         counts

@@ -81,7 +81,7 @@ async fn until_stopped(cx: &Cx, work: impl Future<Output = ()>) {
     }
 }
 
-fn subscription(order: DeliveryOrder) -> SubscriptionSettings {
+fn subscription_settings(order: DeliveryOrder) -> SubscriptionSettings {
     SubscriptionSettings {
         order,
         lease: Some(Duration::from_secs(2)),
@@ -112,7 +112,7 @@ pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<()
                 name,
                 partitions,
                 layout.shards,
-                subscription(order),
+                subscription_settings(order),
                 settings,
             )
             .await?;
@@ -130,7 +130,7 @@ pub(crate) async fn create_ledger(
         on_full: Some(OnFull::Reject),
         ..QueueSettings::default()
     };
-    let subscription = subscription(DeliveryOrder::None);
+    let subscription = subscription_settings(DeliveryOrder::None);
     client
         .queues()
         .create_partitioned(LEDGER, partitions, 0, subscription, settings)
@@ -139,6 +139,6 @@ pub(crate) async fn create_ledger(
 }
 
 /// Whether a queue belongs to these workflows.
-pub(crate) fn is_flow(queue: &str) -> bool {
+pub(crate) fn is_flow_queue(queue: &str) -> bool {
     queue.starts_with("flow-")
 }

@@ -119,14 +119,14 @@ struct Sink<'a> {
 impl Sink<'_> {
     async fn run(self) {
         loop {
-            if self.is_wanted() {
-                Box::pin(self.session()).await;
+            if self.should_consume() {
+                Box::pin(self.run_session()).await;
             }
             sleep(STOP_CHECK_INTERVAL).await;
         }
     }
 
-    fn is_wanted(&self) -> bool {
+    fn should_consume(&self) -> bool {
         let pages = self.book.open();
         let partition = self.client.bound_partition().unwrap_or(0);
         let is_stalled = pages.stalled.values().any(|stalled| *stalled == partition);
@@ -135,7 +135,7 @@ impl Sink<'_> {
 
     /// For some finished work items, deletes the fan-in or event through an arbitrary partition, so
     /// that its name can be reused. The log replay checks the results.
-    async fn free_name(&self, item: usize) {
+    async fn delete_finished_join(&self, item: usize) {
         if self.queue != RESULTS || !item.is_multiple_of(FREED_ONE_IN) {
             return;
         }
@@ -155,7 +155,7 @@ impl Sink<'_> {
         drop(removals.delete(&format!("fan-in/{name}")).commit().await);
     }
 
-    async fn session(&self) {
+    async fn run_session(&self) {
         let builder = self
             .client
             .queue::<Note>(self.queue)
@@ -164,14 +164,14 @@ impl Sink<'_> {
         let Ok(mut consumer) = builder.session_timeout(SESSION_TIMEOUT).attach().await else {
             return;
         };
-        while self.is_wanted() {
+        while self.should_consume() {
             match timeout(STOP_CHECK_INTERVAL, consumer.next()).await {
                 Ok(Some(Ok(delivery))) => {
                     let item = delivery.value.item;
                     self.book.open().record_delivery(&delivery);
                     if delivery.ack().await.is_ok() {
                         self.book.open().record_ack(item);
-                        self.free_name(item).await;
+                        self.delete_finished_join(item).await;
                     }
                 }
                 Ok(None) => return,

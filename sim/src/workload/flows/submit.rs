@@ -38,7 +38,7 @@ pub(super) async fn run(cx: &Cx, mut rng: Rng) {
         book: cx.shared.book.clone(),
         partitions: cx.shared.plan.layout.partitions.max(1),
     };
-    let journal = Box::pin(submitter.keep_journal(cx, rng.fork()));
+    let journal = Box::pin(submitter.publish_journal_entries(cx, rng.fork()));
     let items = async {
         while !cx.is_stopping() {
             tokio::task::spawn_local(Box::pin(submitter.clone().submit_random_item(rng.fork())));
@@ -68,14 +68,14 @@ impl Submitter {
 
     async fn submit_random_item(self, mut rng: Rng) {
         match rng.below(10) {
-            0..=3 => self.transfer(&mut rng).await,
-            4..=7 => self.step(&mut rng).await,
-            8 => self.fan_in(&mut rng).await,
-            _ => self.wait(&mut rng).await,
+            0..=3 => self.submit_transfer(&mut rng).await,
+            4..=7 => self.submit_order(&mut rng).await,
+            8 => self.submit_fan_in(&mut rng).await,
+            _ => self.submit_event_wait(&mut rng).await,
         }
     }
 
-    async fn transfer(&self, rng: &mut Rng) {
+    async fn submit_transfer(&self, rng: &mut Rng) {
         let source = self.any_partition(rng);
         let number = rng.percent(85).then(|| rng.below(KEYS));
         let route = number.map(|number| [source, self.ledger_partition_of(number)]);
@@ -93,7 +93,7 @@ impl Submitter {
         self.book.open().record_submit_result(item, &result);
     }
 
-    async fn step(&self, rng: &mut Rng) {
+    async fn submit_order(&self, rng: &mut Rng) {
         let input = key(rng.below(KEYS));
         let output = rng.below(KEYS);
         let source = partition_of(input.as_bytes(), self.partitions);
@@ -113,7 +113,7 @@ impl Submitter {
         self.book.open().record_submit_result(item, &result);
     }
 
-    async fn fan_in(&self, rng: &mut Rng) {
+    async fn submit_fan_in(&self, rng: &mut Rng) {
         let children = rng.between(2, 3) as u32;
         let item = self.book.open().begin(Kind::FanIn { children }, None);
         let name = self.book.open().name(item);
@@ -130,7 +130,7 @@ impl Submitter {
     }
 
     /// Starts a wait for an event, and signals it before the wait, during it or after its timeout.
-    async fn wait(&self, rng: &mut Rng) {
+    async fn submit_event_wait(&self, rng: &mut Rng) {
         let item = self.book.open().begin(
             Kind::Wait {
                 is_long: rng.percent(70),
@@ -169,7 +169,7 @@ impl Submitter {
 
     /// Tests per-key order: repeatedly publishes to the journal queue through an arbitrary
     /// partition, and then directly with the same key.
-    async fn keep_journal(&self, cx: &Cx, mut rng: Rng) {
+    async fn publish_journal_entries(&self, cx: &Cx, mut rng: Rng) {
         let mut direct = None;
         let mut named = None;
         while !cx.is_stopping() {
@@ -183,7 +183,7 @@ impl Submitter {
         }
     }
 
-    fn begin_entry(&self, source: Option<u32>, number: u64) -> Message<Note> {
+    fn new_journal_message(&self, source: Option<u32>, number: u64) -> Message<Note> {
         let target = partition_of(key(number).as_bytes(), self.partitions);
         let item = self.book.open().begin(
             Kind::Entry { key: number },
@@ -194,7 +194,7 @@ impl Submitter {
 
     async fn transact(&self, rng: &mut Rng, number: u64) {
         let source = self.any_partition(rng);
-        let message = self.begin_entry(Some(source), number);
+        let message = self.new_journal_message(Some(source), number);
         let item = message.value.item;
         let client = self.client_for_partition(source);
         let transaction = match rng.below(4) {
@@ -226,7 +226,7 @@ impl Submitter {
             *open = self.open_producer(session).await.ok();
         }
         let Some(producer) = open else { return };
-        let message = self.begin_entry(session.map(|_| 0), number);
+        let message = self.new_journal_message(session.map(|_| 0), number);
         let item = message.value.item;
         let result = producer.publish(message).await;
         self.book.open().record_submit_result(item, &result);

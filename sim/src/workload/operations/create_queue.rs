@@ -58,7 +58,7 @@ pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
     };
     if cx.site.partition.is_some() {
         return cx
-            .create_spread(&queue.name, u32::MAX, settings.into())
+            .create_queue_across_partitions(&queue.name, u32::MAX, settings.into())
             .await;
     }
     let queues = cx.client.queues();

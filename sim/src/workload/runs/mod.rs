@@ -65,8 +65,8 @@ pub(super) async fn serve(cx: &Cx) {
     let book = &cx.shared.book;
     futures::join!(
         Box::pin(execute(&cx.client, book, cx.who.client.is_multiple_of(2))),
-        Box::pin(read_mail(&cx.client, book)),
-        Box::pin(watch(&cx.client, book))
+        Box::pin(consume_mail_queue(&cx.client, book)),
+        Box::pin(poll_run_states(&cx.client, book))
     );
 }
 
@@ -94,7 +94,7 @@ async fn execute(client: &Client, book: &Book, replays_always: bool) {
     }
 }
 
-async fn read_mail(client: &Client, book: &Book) {
+async fn consume_mail_queue(client: &Client, book: &Book) {
     let queue = client.queue::<Note>(MAIL);
     loop {
         let worker = queue
@@ -121,7 +121,7 @@ async fn handle_mail(job: Job<Note>, book: Book) -> Transaction {
 }
 
 /// Polls the states of the workflow runs that may have ended, and looks for parked ones.
-async fn watch(client: &Client, book: &Book) {
+async fn poll_run_states(client: &Client, book: &Book) {
     let workflow = client.workflow_ref::<Script, usize>(WORKFLOW);
     loop {
         sleep(STOP_CHECK_INTERVAL).await;

@@ -189,7 +189,7 @@ impl Context {
             let step = run.call(&self.client.queue::<Note>(MAIL), note);
             step.returns::<usize>()
                 .into_future()
-                .map(|answer| self.answer(number, answer?))
+                .map(|answer| self.check_step_result(number, answer?))
         };
         let sleep = |time| {
             run.sleep(ms(time))
@@ -228,7 +228,7 @@ impl Context {
                     .runs
                     .record_child_start(number, script.run)
                     .id;
-                self.answer(script.run, run.child(&workflow, &**script).id(id).await?)
+                self.check_step_result(script.run, run.child(&workflow, &**script).id(id).await?)
             }
             Action::Sleep { ms } => sleep(*ms).await,
             Action::Event { timeout_ms } => event(Some(ms(*timeout_ms))).await,
@@ -247,7 +247,7 @@ impl Context {
         }
     }
 
-    fn answer(&self, expected: usize, found: usize) -> Result<String, RunError> {
+    fn check_step_result(&self, expected: usize, found: usize) -> Result<String, RunError> {
         self.book.open().runs.check_result(expected, found);
         Ok("answered".into())
     }
