@@ -8,7 +8,7 @@ use crate::harness::root;
 use crate::harness::{Cluster, s, until};
 
 /// The values on a metrics page, by series.
-fn series(page: &str) -> BTreeMap<String, f64> {
+fn parse_series(page: &str) -> BTreeMap<String, f64> {
     let lines = page.lines().filter(|line| !line.starts_with('#'));
     let read = |line: &str| {
         let (name, value) = line.rsplit_once(' ').expect("a figure");
@@ -77,7 +77,7 @@ fn every_node_exports_the_documented_metrics() {
         "left: the node's; right: documented"
     );
 
-    let found = series(&page);
+    let found = parse_series(&page);
     let figure = |name: &str| {
         *found
             .get(name)
@@ -132,7 +132,7 @@ fn every_node_exports_the_documented_metrics() {
         !follower.contains("queue="),
         "the leader alone tells of queues"
     );
-    assert_eq!(series(&follower)[r#"quorate_leader{shard="0"}"#], 0.0);
+    assert_eq!(parse_series(&follower)[r#"quorate_leader{shard="0"}"#], 0.0);
 }
 
 #[test]
@@ -145,7 +145,8 @@ fn leader_metrics_show_an_unresponsive_member() {
         cluster.nodes()[dead].name
     );
     let answers = |cluster: &Cluster| {
-        series(&cluster.nodes()[leader].get("/metrics").1)[&format!("quorate_member_answers{of}")]
+        parse_series(&cluster.nodes()[leader].get("/metrics").1)
+            [&format!("quorate_member_answers{of}")]
     };
     assert_eq!(answers(&cluster), 1.0);
     cluster.kill(dead);
@@ -158,7 +159,7 @@ fn leader_metrics_show_an_unresponsive_member() {
 fn elections_and_changes_of_the_leader_are_counted() {
     let cluster = Cluster::start(3, &[]);
     let counted = |index: usize| {
-        let found = series(&cluster.nodes()[index].get("/metrics").1);
+        let found = parse_series(&cluster.nodes()[index].get("/metrics").1);
         ["elections", "leader_changes"]
             .map(|name| found[&format!(r#"quorate_{name}_total{{shard="0"}}"#)])
     };
@@ -185,7 +186,7 @@ fn subscriptions_with_the_largest_backlogs_get_metric_series() {
         (0..length).for_each(|_| drop(cluster.quorate(&["publish", queue, "m"]).ok()));
     }
     let (_, page) = cluster.nodes()[0].get("/metrics");
-    let found = series(&page);
+    let found = parse_series(&page);
     assert_eq!(
         found[r#"quorate_queues{shard="0"}"#], 4.0,
         "all are counted"

@@ -46,7 +46,7 @@ const SCHEDULE: &str = "name:text queue:text cron:text time_zone:text skip_misse
 /// A subcommand, the shape of its JSON objects, and commands that together show every key.
 type Pinned = (&'static str, String, &'static [&'static str]);
 
-fn verbs() -> Vec<Pinned> {
+fn pinned_subcommands() -> Vec<Pinned> {
     // Creating the first user turns on authentication, so the user commands come last.
     let before = [
         queue_shapes(),
@@ -77,7 +77,7 @@ fn verbs() -> Vec<Pinned> {
 
 #[test]
 fn json_output_keeps_every_key_from_earlier_releases() {
-    let lines = verbs()
+    let lines = pinned_subcommands()
         .into_iter()
         .flat_map(|(verb, shape, _)| Shape::read(&shape).lines(verb));
     released::assert_kept("json", lines);
@@ -518,7 +518,7 @@ fn every_json_command_has_a_pinned_schema() {
         .iter()
         .map(|page| page.verb.join(" "))
         .collect();
-    let mut pinned: BTreeSet<String> = verbs()
+    let mut pinned: BTreeSet<String> = pinned_subcommands()
         .iter()
         .map(|(verb, _, _)| (*verb).to_owned())
         .collect();
@@ -557,7 +557,7 @@ fn json_output_matches_the_pinned_keys_and_types() {
     cluster.file("schema.json", "{}");
     let pw = cluster.file("pw", "correct horse\n");
     fs::set_permissions(pw, fs::Permissions::from_mode(0o600)).expect("a mode");
-    for (verb, shape, commands) in verbs() {
+    for (verb, shape, commands) in pinned_subcommands() {
         let shape = Shape::read(&shape);
         let mut seen = BTreeSet::new();
         let partitioned = PARTITIONED.iter().filter(|(of, ..)| *of == verb);

@@ -46,7 +46,7 @@ fn bench_apply(c: &mut Criterion) {
     group.finish();
 }
 
-fn codec(c: &mut Criterion) {
+fn bench_codec(c: &mut Criterion) {
     let mut group = c.benchmark_group("codec");
     for body_bytes in [100, 1024] {
         let batch = Batch::new(1, vec![publish(0, body_bytes).into()]);
@@ -62,5 +62,5 @@ fn codec(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, bench_apply, codec);
+criterion_group!(benches, bench_apply, bench_codec);
 criterion_main!(benches);

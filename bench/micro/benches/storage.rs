@@ -85,7 +85,7 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 /// Synced appends: one entry at a time (the minimum latency of a confirmation), and many per sync.
-fn appending(c: &mut Criterion) {
+fn bench_log_append(c: &mut Criterion) {
     let mut group = c.benchmark_group("log");
     group
         .sample_size(20)
@@ -126,7 +126,7 @@ fn appending(c: &mut Criterion) {
 }
 
 /// Applies entries to the state's in-memory write overlay, with flushes running in the background.
-fn applying(c: &mut Criterion) {
+fn bench_state_apply(c: &mut Criterion) {
     let mut group = c.benchmark_group("state");
     group
         .sample_size(20)
@@ -162,7 +162,7 @@ fn applying(c: &mut Criterion) {
 }
 
 /// Applies entries like those of a busy leader: each has one short batch from every producer.
-fn applying_short_batches(c: &mut Criterion) {
+fn bench_apply_short_batches(c: &mut Criterion) {
     const EACH: u32 = 32;
     let mut group = c.benchmark_group("state");
     group
@@ -195,5 +195,10 @@ fn applying_short_batches(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, appending, applying, applying_short_batches);
+criterion_group!(
+    benches,
+    bench_log_append,
+    bench_state_apply,
+    bench_apply_short_batches
+);
 criterion_main!(benches);

@@ -136,7 +136,12 @@ impl Consumer for Worker {
     async fn ack(&mut self, batch: &mut Vec<Delivery>) -> Result<()> {
         let began = Instant::now();
         let channel = &self.jobs.channel;
-        let steps = try_join_all(batch.drain(..).map(|job| step(channel, &self.next, job))).await?;
+        let steps = try_join_all(
+            batch
+                .drain(..)
+                .map(|job| ack_and_publish_follow_up(channel, &self.next, job)),
+        )
+        .await?;
         channel.tx_commit().await?;
         self.commits.messages += steps.len() as u64;
         if self.from.borrow().is_some_and(|from| began >= from) {
@@ -152,7 +157,7 @@ impl Consumer for Worker {
 }
 
 /// Sends one step's acknowledgement and follow-up publish, without committing.
-async fn step(channel: &Channel, next: &str, job: Delivery) -> Result<()> {
+async fn ack_and_publish_follow_up(channel: &Channel, next: &str, job: Delivery) -> Result<()> {
     let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
     tokio::try_join!(
         channel.basic_ack(job.delivery_tag, BasicAckOptions::default()),

@@ -111,7 +111,7 @@ impl Network {
     pub(crate) fn disconnect(&self, node: usize) {
         let mut inner = self.0.lock();
         inner.down.insert(node);
-        inner.set(LineState::Reset, |line| line.node == node);
+        inner.set_connection_states(LineState::Reset, |line| line.node == node);
     }
 
     pub(crate) fn is_down(&self, node: usize) -> bool {
@@ -121,14 +121,14 @@ impl Network {
     pub(crate) fn reset(&self, service: Service) {
         self.0
             .lock()
-            .set(LineState::Reset, |line| line.service == service);
+            .set_connection_states(LineState::Reset, |line| line.service == service);
     }
 
     /// Separates these nodes from the others, and replaces any earlier network partition. Clients
     /// still reach all nodes.
     pub(crate) fn partition(&self, isolated: BTreeSet<usize>) {
         let mut inner = self.0.lock();
-        inner.set(LineState::Reset, |line| {
+        inner.set_connection_states(LineState::Reset, |line| {
             *line.state.lock() == LineState::Silent
         });
         inner.isolated = isolated;
@@ -136,11 +136,11 @@ impl Network {
             line.peer
                 .is_some_and(|peer| inner.separates(line.node, peer))
         };
-        inner.set(LineState::Silent, crosses);
+        inner.set_connection_states(LineState::Silent, crosses);
     }
 
     /// The number of nodes that are up and reach this one, including itself.
-    pub(crate) fn reachable(&self, node: usize, count: usize) -> usize {
+    pub(crate) fn reachable_node_count(&self, node: usize, count: usize) -> usize {
         let inner = self.0.lock();
         (0..count)
             .filter(|other| !inner.down.contains(other) && !inner.separates(node, *other))
@@ -153,7 +153,7 @@ impl Inner {
         self.isolated.contains(&one) != self.isolated.contains(&other)
     }
 
-    fn set(&self, state: LineState, which: impl Fn(&Line) -> bool) {
+    fn set_connection_states(&self, state: LineState, which: impl Fn(&Line) -> bool) {
         for line in self
             .lines
             .iter()
@@ -168,7 +168,7 @@ impl Inner {
         }
     }
 
-    fn watch(
+    fn track_connection(
         &mut self,
         node: usize,
         service: Service,
@@ -205,7 +205,7 @@ impl Inner {
             .filter(|(_, listener)| !listener.is_closed())
             .min_by_key(|(own, _)| *own != node);
         if let Some((node, listener)) = found {
-            drop(listener.try_send(self.watch(node, service, None, io)));
+            drop(listener.try_send(self.track_connection(node, service, None, io)));
         }
     }
 }
@@ -231,7 +231,10 @@ impl Transport for Host {
             };
             let peer = target.ok_or(io::ErrorKind::ConnectionRefused)?;
             let io = Tcp.connect(addr).await?;
-            Ok(network.0.lock().watch(node, Service::Peers, Some(peer), io))
+            Ok(network
+                .0
+                .lock()
+                .track_connection(node, Service::Peers, Some(peer), io))
         })
     }
 

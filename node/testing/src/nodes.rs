@@ -176,8 +176,10 @@ impl Nodes {
     pub fn leaders(&self) -> Vec<(usize, Shard)> {
         let running = self.running.lock();
         let count = self.configs.len();
-        let has_quorum =
-            |node| !self.network.is_down(node) && 2 * self.network.reachable(node, count) > count;
+        let has_quorum = |node| {
+            !self.network.is_down(node)
+                && 2 * self.network.reachable_node_count(node, count) > count
+        };
         let with_quorum = running
             .iter()
             .enumerate()
@@ -225,7 +227,7 @@ impl Nodes {
         let node = self.await_leader().await?;
         let count = self.configs.len();
         self.kill(node);
-        if 2 * self.network.reachable(node, count) > count {
+        if 2 * self.network.reachable_node_count(node, count) > count {
             self.await_leader().await?;
         }
         self.restart(node).await?;

@@ -8,7 +8,7 @@ use crate::harness::Cluster;
 
 const SECRET: &str = "n0b0dy-sees-th1s";
 
-fn files(path: &str) -> BTreeMap<String, String> {
+fn bundle_files(path: &str) -> BTreeMap<String, String> {
     let mut archive = tar::Archive::new(File::open(path).expect("the bundle"));
     let read = |file: tar::Entry<'_, File>| {
         let name = file
@@ -41,7 +41,7 @@ fn debug_bundle_covers_reachable_members_and_omits_secrets() {
         fs::metadata(&path).expect("a file").permissions().mode() & 0o77,
         0
     );
-    let all = files(&path);
+    let all = bundle_files(&path);
     assert_eq!(
         ["status.jsonl", "versions.jsonl"].map(|name| all[name].lines().count()),
         [3, 3]
@@ -66,7 +66,7 @@ fn debug_bundle_covers_reachable_members_and_omits_secrets() {
         output.contains("n1 is missing") && output.contains("n2 is missing"),
         "{output}"
     );
-    let rest = files(&path);
+    let rest = bundle_files(&path);
     for name in ["status.jsonl", "n1.error", "n2.error", "n3/log.txt"] {
         assert!(rest.contains_key(name), "{name} in {:?}", rest.keys());
     }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Command, Output, ports, s};
 
-fn with_queues() -> Cluster {
+fn cluster_with_queues() -> Cluster {
     let cluster = Cluster::start(1, &[]);
     for queue in ["orders", "orders-eu", "payments", "q"] {
         cluster.quorate(&["queue", "create", queue]).ok();
@@ -22,7 +22,7 @@ fn stderr_of(output: &Output) -> &str {
 
 #[test]
 fn misspelt_name_gets_suggestions() {
-    let cluster = with_queues();
+    let cluster = cluster_with_queues();
     for args in [
         &["stat", "ordres"][..],
         &["publish", "ordres", "m"],
@@ -120,7 +120,7 @@ fn misspelt_subcommands_options_and_values_get_suggestions() {
 /// exit codes are unchanged.
 #[test]
 fn errors_are_json_when_json_output_is_requested() {
-    let cluster = with_queues();
+    let cluster = cluster_with_queues();
     let nobody = format!("http://127.0.0.1:{}", ports::free());
     let shape = ["action", "details", "error", "exit", "reason", "retry"];
     for (args, exit, reason, retry) in [
@@ -182,7 +182,7 @@ fn errors_are_json_when_json_output_is_requested() {
 /// Suggestions are fetched only from a cluster that has just answered.
 #[test]
 fn an_unreachable_cluster_is_reported_without_suggestions() {
-    let mut cluster = with_queues();
+    let mut cluster = cluster_with_queues();
     cluster.kill(0);
     // The time limit catches an attempt to fetch name suggestions, which would wait for the default
     // timeout of 30 s.
@@ -196,7 +196,7 @@ fn an_unreachable_cluster_is_reported_without_suggestions() {
 /// Every error must say what is wrong, why, and what to do about it.
 #[test]
 fn every_user_error_suggests_an_action() {
-    let cluster = with_queues();
+    let cluster = cluster_with_queues();
     let nobody = format!("http://127.0.0.1:{}", ports::free());
     let peers = format!("http://{}", cluster.nodes()[0].peer_addr);
     let http = format!("http://{}", cluster.nodes()[0].http_addr);

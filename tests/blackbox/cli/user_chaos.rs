@@ -21,7 +21,7 @@ until $Q stat orders -o json | grep -q '"length":0'; do sleep 0.1; done
 charged() { grep -o 'order-[0-9]' "$QUORATE_CHAOS_DIR/charged"; }
 "#;
 
-fn chaos(dir: &TempDir, args: &[&str]) -> Command {
+fn chaos_command(dir: &TempDir, args: &[&str]) -> Command {
     let command = Command::new("http://127.0.0.1:1", &[&["chaos"], args].concat());
     command
         .env("Q", Path::new(QUORATE))
@@ -31,7 +31,7 @@ fn chaos(dir: &TempDir, args: &[&str]) -> Command {
 
 fn chaos_with_orders(dir: &TempDir, flags: &[&str], verdict: &str) -> Command {
     let check = format!("{WORK}{verdict}");
-    chaos(
+    chaos_command(
         dir,
         &[
             flags,
@@ -43,13 +43,13 @@ fn chaos_with_orders(dir: &TempDir, flags: &[&str], verdict: &str) -> Command {
     )
 }
 
-fn directory() -> TempDir {
+fn temp_directory() -> TempDir {
     tempfile::tempdir().expect("a temporary directory")
 }
 
 #[test]
 fn chaos_run_minimises_a_double_charge_bug_to_a_single_injected_fault() {
-    let dir = directory();
+    let dir = temp_directory();
     let once = r#"[ "$(charged | wc -l)" = 4 ] || exit 42"#;
     let run = chaos_with_orders(&dir, &["--only", "kill-before-ack"], once).run();
     assert_eq!(run.code, 42, "{}", run.stderr);
@@ -92,7 +92,7 @@ fn chaos_run_minimises_a_double_charge_bug_to_a_single_injected_fault() {
 
 #[test]
 fn idempotent_worker_passes_under_every_kind_of_injected_fault() {
-    let dir = directory();
+    let dir = temp_directory();
     for kind in [
         "kill-before-ack",
         "kill-after-ack",
@@ -113,12 +113,12 @@ fn idempotent_worker_passes_under_every_kind_of_injected_fault() {
 
 #[test]
 fn injected_kill_fault_terminates_a_worker_in_another_process_group() {
-    let dir = directory();
+    let dir = temp_directory();
     let worker = "setsid -w sh -c 'echo $$ >> pids; exec $Q receive orders'; exit";
     let verdict = r#"until [ "$(wc -l < pids)" = 2 ]; do sleep 0.1; done
         ! grep -qs 'State:.[RST]' "/proc/$(head -n 1 pids)/status""#;
     let check = format!("{WORK}{verdict}");
-    chaos(
+    chaos_command(
         &dir,
         &[
             "--faults",
@@ -139,7 +139,7 @@ fn injected_kill_fault_terminates_a_worker_in_another_process_group() {
 
 #[test]
 fn broken_setup_worker_or_check_command_is_reported_with_its_cause() {
-    let dir = directory();
+    let dir = temp_directory();
     for (args, code, phrase) in [
         (
             &["--worker", "no-such-worker", "--", "sleep", "100"][..],
@@ -169,7 +169,7 @@ fn broken_setup_worker_or_check_command_is_reported_with_its_cause() {
             "nothing was tested",
         ),
     ] {
-        let run = chaos(&dir, args).run();
+        let run = chaos_command(&dir, args).run();
         assert!(
             run.code == code && run.stderr.contains(phrase),
             "{args:?}: {} {}",
@@ -182,9 +182,9 @@ fn broken_setup_worker_or_check_command_is_reported_with_its_cause() {
 #[test]
 fn interrupted_or_killed_chaos_run_leaves_no_process_or_directory_behind() {
     for signal in [Signal::INT, Signal::KILL] {
-        let dir = directory();
+        let dir = temp_directory();
         let worker = "(setsid sleep 600 & echo $! $$ > tmp); mv tmp pids; exec sleep 600";
-        let command = chaos(&dir, &["--worker", worker, "--", "sleep", "600"]);
+        let command = chaos_command(&dir, &["--worker", worker, "--", "sleep", "600"]);
         let running = command.env("TMPDIR", dir.path()).start();
         let pids = until("the worker starts", s(60), || {
             fs::read_to_string(dir.path().join("pids")).ok()

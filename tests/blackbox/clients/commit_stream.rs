@@ -7,7 +7,7 @@ use tonic::Code;
 
 use crate::harness::{Cluster, runtime};
 
-fn create(namespace: &str, key: &str) -> v1::TransactRequest {
+fn create_key_request(namespace: &str, key: &str) -> v1::TransactRequest {
     let absent = v1::require::Condition::Version(v1::RequireVersion {
         key: key.into(),
         version: 0,
@@ -39,13 +39,17 @@ fn each_streamed_transaction_gets_its_own_result_through_a_follower() {
             .await
             .expect("it listens");
         let first = vec![
-            create("", "a"),
-            create("", "a"),
-            create("gone", "b"),
-            create("", ""),
-            create("", "b"),
+            create_key_request("", "a"),
+            create_key_request("", "a"),
+            create_key_request("gone", "b"),
+            create_key_request("", ""),
+            create_key_request("", "b"),
         ];
-        let requests = [first, vec![create("", "c")], vec![create("", "d"); 129]];
+        let requests = [
+            first,
+            vec![create_key_request("", "c")],
+            vec![create_key_request("", "d"); 129],
+        ];
         let requests =
             tokio_stream::iter(requests.map(|transactions| v1::CommitRequest { transactions }));
         let mut responses = grpc

@@ -36,7 +36,7 @@ async fn forward(
 }
 
 /// Starts a pausable TCP proxy for a node and returns its address.
-async fn proxy(node: String, stopped: watch::Receiver<bool>) -> SocketAddr {
+async fn start_pausable_proxy(node: String, stopped: watch::Receiver<bool>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     tokio::spawn(async move {
@@ -107,7 +107,7 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 .expect("a queue");
             let (stop, stopped) = watch::channel(false);
             let node = cluster.endpoints().trim_start_matches("http://").to_owned();
-            let between = proxy(node, stopped).await;
+            let between = start_pausable_proxy(node, stopped).await;
             let behind = Client::builder()
                 .endpoints([format!("http://{between}")])
                 .timeout(s(10))

@@ -59,7 +59,7 @@ async fn publish(client: &Client, numbers: impl IntoIterator<Item = u32>) {
         .expect("receipts");
 }
 
-async fn outcome(client: &Client, id: u32) -> MessageStatus {
+async fn await_status(client: &Client, id: u32) -> MessageStatus {
     client
         .queue::<u32>("jobs")
         .wait(&id.to_string(), s(60))
@@ -93,14 +93,14 @@ fn permanent_transaction_conflict_fails_the_message_but_transient_ones_are_retri
                     step.require_unchanged("count", Some(&seen))
                 })
             });
-        let reason = outcome(&client, 0).await.failures.remove(0).reason;
+        let reason = await_status(&client, 0).await.failures.remove(0).reason;
         assert!(
             reason.starts_with("Conflict: the key \"paid\" has version"),
             "{reason}"
         );
         for id in 1..40 {
             assert_eq!(
-                outcome(&client, id).await.outcome,
+                await_status(&client, id).await.outcome,
                 Some(Finish::Acknowledged)
             );
         }
@@ -149,7 +149,7 @@ fn transaction_larger_than_the_target_queues_capacity_fails_instead_of_waiting()
             std::future::ready(job.transaction().publish(&next, 1).publish(&next, 2))
         };
         let worker = client.queue::<u32>("jobs").worker().start(twice);
-        assert_eq!(outcome(&client, 0).await.state, MessageState::Parked);
+        assert_eq!(await_status(&client, 0).await.state, MessageState::Parked);
         worker.stop().await.expect("an orderly end");
     });
 }
@@ -195,8 +195,11 @@ fn consume_permission_is_enough_to_report_job_progress_and_results() {
                         job.transaction()
                     })
                 });
-        assert_eq!(outcome(&root, 0).await.result, "5");
-        assert_eq!(outcome(&root, 1).await.outcome, Some(Finish::Acknowledged));
+        assert_eq!(await_status(&root, 0).await.result, "5");
+        assert_eq!(
+            await_status(&root, 1).await.outcome,
+            Some(Finish::Acknowledged)
+        );
         worker.stop().await.expect("an orderly end");
     });
 }
@@ -215,12 +218,12 @@ fn handler_that_drops_its_transaction_without_commit_or_abandon_fails_the_messag
                 }
             });
         assert!(
-            outcome(&client, 0).await.failures[0]
+            await_status(&client, 0).await.failures[0]
                 .reason
                 .contains("did not return, commit or abandon")
         );
         assert_eq!(
-            outcome(&client, 1).await.outcome,
+            await_status(&client, 1).await.outcome,
             Some(Finish::Acknowledged)
         );
         worker.stop().await.expect("an orderly end");
@@ -240,12 +243,12 @@ fn publisher_can_read_a_jobs_outcome_or_cancel_the_running_job() {
                 _ => std::future::pending().await,
             })
         });
-        let done = outcome(&client, 0).await;
+        let done = await_status(&client, 0).await;
         assert_eq!(
             (done.result_json().expect("JSON"), &done.progress[..]),
             (Some([1, 2]), &b"\"begun\""[..])
         );
-        let parked = outcome(&client, 1).await;
+        let parked = await_status(&client, 1).await;
         assert_eq!(
             (parked.state, &*parked.stack),
             (MessageState::Parked, "at ship")
@@ -257,7 +260,10 @@ fn publisher_can_read_a_jobs_outcome_or_cancel_the_running_job() {
             jobs.cancel("2").await.expect("an answer")
                 && !jobs.cancel("2").await.expect("an answer")
         );
-        assert_eq!(outcome(&client, 2).await.outcome, Some(Finish::Cancelled));
+        assert_eq!(
+            await_status(&client, 2).await.outcome,
+            Some(Finish::Cancelled)
+        );
         tokio::time::timeout(s(10), worker.stop())
             .await
             .expect("its handler was cancelled")
@@ -283,7 +289,7 @@ fn fan_in_publishes_one_message_even_if_subtasks_complete_concurrently_or_twice(
             });
         for id in 0..60 {
             assert_eq!(
-                outcome(&client, id).await.outcome,
+                await_status(&client, id).await.outcome,
                 Some(Finish::Acknowledged)
             );
         }

@@ -43,10 +43,10 @@ pub struct Replica {
 impl Cluster {
     /// Starts a cluster of `count` new nodes with these extra flags, and waits for a leader.
     pub fn start(count: usize, flags: &[&str]) -> Self {
-        Self::prepare(count, flags).started()
+        Self::prepare(count, flags).start_all_nodes()
     }
 
-    fn started(mut self) -> Self {
+    fn start_all_nodes(mut self) -> Self {
         let cluster = &mut self;
         for node in &mut cluster.nodes {
             node.start();

@@ -84,20 +84,23 @@ impl Stall {
             "LD_PRELOAD".to_owned(),
             text(self.dir.path().join("stall.so")),
         );
-        vec![library, ("STALL_FILE".to_owned(), text(self.file(node)))]
+        vec![
+            library,
+            ("STALL_FILE".to_owned(), text(self.marker_file(node))),
+        ]
     }
 
     /// Makes the node's syncs hang.
     pub fn begin(&self, node: &str) {
-        fs::write(self.file(node), "").expect("a file is written");
+        fs::write(self.marker_file(node), "").expect("a file is written");
     }
 
     /// Lets the node's syncs continue.
     pub fn end(&self, node: &str) {
-        fs::remove_file(self.file(node)).expect("a file is removed");
+        fs::remove_file(self.marker_file(node)).expect("a file is removed");
     }
 
-    fn file(&self, node: &str) -> PathBuf {
+    fn marker_file(&self, node: &str) -> PathBuf {
         self.dir.path().join(node)
     }
 }

@@ -51,7 +51,7 @@ pub fn help(verb: &[String]) -> Output {
 /// All help pages, parents first.
 pub fn pages() -> Vec<Page> {
     let mut found = Vec::new();
-    walk(&[], &mut found);
+    collect_help_pages(&[], &mut found);
     assert!(found.len() > 40, "the verbs are found: {}", found.len());
     found
 }
@@ -66,7 +66,7 @@ pub fn pages_with(option: &str) -> Vec<Page> {
     pages().into_iter().filter(has).collect()
 }
 
-fn walk(verb: &[String], found: &mut Vec<Page>) {
+fn collect_help_pages(verb: &[String], found: &mut Vec<Page>) {
     let text = help(verb).stdout;
     let below = subcommands(&text);
     found.push(Page {
@@ -74,7 +74,7 @@ fn walk(verb: &[String], found: &mut Vec<Page>) {
         text,
     });
     for name in below {
-        walk(&[verb, &[name]].concat(), found);
+        collect_help_pages(&[verb, &[name]].concat(), found);
     }
 }
 

@@ -204,7 +204,7 @@ fn kv_prefix_delete_removes_only_matching_keys_across_several_batches() {
         cluster.json(&["kv", "delete", "--prefix", "b/"])["deleted"],
         600
     );
-    assert_eq!(super::each(&api.get("/v1/kv")["entries"], "key"), ["c"]);
+    assert_eq!(super::pluck(&api.get("/v1/kv")["entries"], "key"), ["c"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{admin_token, single_node, stats, user, with_token};
+use super::{admin_token, create_user_client, single_node, stats, with_token};
 use crate::harness::{s, until};
 
 const PUBLISH: &str = "POST /v1/queues/q/messages";
@@ -58,7 +58,7 @@ fn idempotency_keys_are_scoped_per_user_and_do_not_bypass_permissions() {
     let admin = with_token(&api, &admin_token(&api));
     let may_publish =
         json!([{ "namespace": "default", "pattern": "q", "permissions": ["publish"] }]);
-    let ada = user(&api, &admin, "ada", &may_publish).header("Idempotency-Key: same");
+    let ada = create_user_client(&api, &admin, "ada", &may_publish).header("Idempotency-Key: same");
     assert_eq!(
         admin.header("Idempotency-Key: same").ok(PUBLISH, "x")["position"],
         1

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{BATCH, each, single_node, stats};
+use super::{BATCH, pluck, single_node, stats};
 use crate::harness::curl::Curl;
 use crate::harness::{s, until};
 
@@ -40,7 +40,7 @@ fn discarding_parked_messages_by_reason_removes_exactly_what_the_dry_run_counted
         );
     }
     assert_eq!(
-        each(&api.get(&format!("{SUB}/parked"))["reasons"], "messages"),
+        pluck(&api.get(&format!("{SUB}/parked"))["reasons"], "messages"),
         [300, 300]
     );
     assert_eq!(api.get("/v1/overview")["attention"][0]["trouble"], "parked");
@@ -58,7 +58,7 @@ fn discarding_parked_messages_by_reason_removes_exactly_what_the_dry_run_counted
     );
     let left = api.get(&format!("{SUB}/parked"))["reasons"].take();
     assert_eq!(
-        (each(&left, "reason"), each(&left, "messages")),
+        (pluck(&left, "reason"), pluck(&left, "messages")),
         (vec![json!("0")], vec![json!(300)])
     );
 }
@@ -71,11 +71,11 @@ fn search_paginates_and_truncates_bodies_at_character_boundaries() {
         (1..=100).map(|nth| json!({ "body": format!("é{nth}"), "key": (nth % 40).to_string() })),
     );
     let page = api.get(&format!("{SUB}/messages?key=7&count=2&max_body_bytes=1"));
-    assert_eq!(each(&page["messages"], "position"), [7, 47]);
+    assert_eq!(pluck(&page["messages"], "position"), [7, 47]);
     assert_eq!(
         (
-            each(&page["messages"], "body"),
-            each(&page["messages"], "body_bytes")
+            pluck(&page["messages"], "body"),
+            pluck(&page["messages"], "body_bytes")
         ),
         (vec![json!(""); 2], vec![json!(3), json!(4)])
     );
@@ -84,11 +84,11 @@ fn search_paginates_and_truncates_bodies_at_character_boundaries() {
         page["next"]
     ));
     assert_eq!(
-        (each(&rest["messages"], "position"), &rest["next"]),
+        (pluck(&rest["messages"], "position"), &rest["next"]),
         (vec![json!(87)], &Value::Null)
     );
     assert_eq!(
-        each(
+        pluck(
             &api.get(&format!("{SUB}/messages?contains=%C3%A910"))["messages"],
             "position"
         ),
@@ -114,7 +114,7 @@ fn queues_are_filtered_sorted_and_paged_on_the_server() {
     }
     let list = |query: &str| {
         let page = api.get(&format!("/v1/queues?{query}"));
-        json!([each(&page["queues"], "name"), page["more"]])
+        json!([pluck(&page["queues"], "name"), page["more"]])
     };
     assert_eq!(list("sort=length&limit=1"), json!([["b"], true]));
     assert_eq!(
@@ -130,7 +130,7 @@ fn publish_rate_history_shows_a_nonzero_rate_after_publishing() {
     let (_cluster, api) = single_node(&[], "");
     until("a rate", s(60), || {
         api.ok("POST /v1/queues/q/messages", "x");
-        let rates = each(
+        let rates = pluck(
             &api.get(&format!("{SUB}/rates"))["points"],
             "published_per_second",
         );
@@ -162,7 +162,7 @@ fn server_sent_event_stream_resumes_after_the_last_event_id() {
         .lines()
         .filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok());
     assert_eq!(
-        each(&data.collect::<Vec<Value>>().into(), "body"),
+        pluck(&data.collect::<Vec<Value>>().into(), "body"),
         ["two", "line\n\nevent: forged"]
     );
 }

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::json;
 
-use super::{BATCH, admin_token, api_of, each, single_node, stats, with_token};
+use super::{BATCH, admin_token, api_of, pluck, single_node, stats, with_token};
 use crate::harness::frames::{self, DATA, END_HEADERS, HEADERS, frame};
 use crate::harness::{Cluster, Node, s, until};
 
@@ -287,7 +287,7 @@ fn simultaneous_searches_of_all_queues_stay_within_the_send_budget() {
         json!({ "messages": vec![message; 15] }).to_string(),
     );
     assert_eq!(
-        each(&api.get("/v1/search?text=order")["subscriptions"], "queue"),
+        pluck(&api.get("/v1/search?text=order")["subscriptions"], "queue"),
         ["q"; 8]
     );
     assert_simultaneous_reads_are_bounded(&cluster.nodes()[0], "/v1/search?text=order", 48);
@@ -329,7 +329,7 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
         );
         [head, frame(DATA, flags, stream, body.as_bytes())].concat()
     };
-    let stored = || each(&api.get("/v1/queues/q/messages")["messages"], "body");
+    let stored = || pluck(&api.get("/v1/queues/q/messages")["messages"], "body");
     let mut whole = Vec::new();
     for node in cluster.nodes() {
         let mut connection = frames::connect(&node.http_addr).unwrap();

@@ -52,7 +52,7 @@ fn with_token(api: &Curl, token: &str) -> Curl {
 }
 
 /// Creates a user with these grants and returns a client authenticated as that user.
-fn user(api: &Curl, admin: &Curl, name: &str, grants: &Value) -> Curl {
+fn create_user_client(api: &Curl, admin: &Curl, name: &str, grants: &Value) -> Curl {
     admin.ok(
         &format!("PUT /v1/users/{name}"),
         serde_json::json!({ "grants": grants }).to_string(),
@@ -70,7 +70,7 @@ fn text(value: &Value) -> &str {
 
 /// One field of each item of an array.
 #[track_caller]
-fn each(items: &Value, field: &str) -> Vec<Value> {
+fn pluck(items: &Value, field: &str) -> Vec<Value> {
     items
         .as_array()
         .expect("an array")

@@ -6,7 +6,9 @@ use std::thread::{scope, sleep};
 use quorate_terms::partitions::of_key;
 use serde_json::{Value, json};
 
-use super::{BATCH, admin_token, api_of, each, single_node, stats, text, user, with_token};
+use super::{
+    BATCH, admin_token, api_of, create_user_client, pluck, single_node, stats, text, with_token,
+};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, Command, s, until};
 
@@ -60,7 +62,10 @@ pub(super) fn settle(api: &Curl, messages: &[Value], outcome: &str) -> Value {
 }
 
 pub(super) fn stat_by_partition(api: &Curl, figure: &str) -> Vec<Value> {
-    each(&each(&api.get(SUB)["by_partition"], "stats").into(), figure)
+    pluck(
+        &pluck(&api.get(SUB)["by_partition"], "stats").into(),
+        figure,
+    )
 }
 
 pub(super) fn key_in(partition: u32) -> String {
@@ -133,19 +138,19 @@ fn receive_draws_from_every_partition_and_leases_only_the_messages_it_returns() 
     );
     let consumers = api.get("/v1/consumers")["consumers"].take();
     assert_eq!(
-        each(&consumers, "partition"),
-        each(&taken.clone().into(), "partition")
+        pluck(&consumers, "partition"),
+        pluck(&taken.clone().into(), "partition")
     );
     // The results keep the order of the request, in which partitions alternate.
     let mut mixed = taken;
     mixed.sort_by_key(|it| it["position"].as_u64());
     let results = settle(&api, &mixed, "ack");
     assert_eq!(
-        each(&results, "lease"),
-        each(&mixed.clone().into(), "lease")
+        pluck(&results, "lease"),
+        pluck(&mixed.clone().into(), "lease")
     );
     assert_eq!(
-        (each(&results, "settled"), &stats(&api)["acknowledged"]),
+        (pluck(&results, "settled"), &stats(&api)["acknowledged"]),
         (vec![json!(true); 32], &json!(32))
     );
     assert_eq!(
@@ -283,16 +288,16 @@ fn statistics_and_searches_cover_all_partitions() {
     );
     assert_eq!(api.get("/v1/overview")["totals"]["length"], 6);
     assert_eq!(api.get("/api/queues/%2F/q")["messages"], 4);
-    assert_eq!(each(&api.get("/api/queues"), "messages"), [2, 4]);
+    assert_eq!(pluck(&api.get("/api/queues"), "messages"), [2, 4]);
     assert_eq!(api.get("/api/overview")["queue_totals"]["messages"], 6);
     api.get("/v1/queues/q/options");
     let obstacles = api.get(&format!("{SUB}/explain"))["obstacles"].take();
     assert!(
-        each(&obstacles, "kind").contains(&json!("no_consumer"))
+        pluck(&obstacles, "kind").contains(&json!("no_consumer"))
             && !obstacles.to_string().contains("empty")
     );
     let found = api.get("/v1/search?text=3")["subscriptions"].take();
-    assert_eq!(each(&found, "partition"), [Value::Null, json!(3)]);
+    assert_eq!(pluck(&found, "partition"), [Value::Null, json!(3)]);
     for (path, length) in [(format!("{SUB}/rates"), 4), ("/v1/rates".into(), 6)] {
         let last = || {
             api.get(&path)["points"]
@@ -319,7 +324,7 @@ fn statistics_and_searches_cover_all_partitions() {
             .fails(400, "PARTITION_REQUIRED");
     }
     assert_eq!(
-        each(
+        pluck(
             &api.get("/v1/queues/q/messages?partition=3")["messages"],
             "body"
         ),
@@ -387,7 +392,7 @@ fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option(
     let (_cluster, api) = start_partitioned_node("");
     let admin = with_token(&api, &admin_token(&api));
     let grants = |permission: &str| json!([{ "namespace": "default", "pattern": "*", "permissions": [permission] }]);
-    let manager = user(&api, &admin, "manager", &grants("manage"));
+    let manager = create_user_client(&api, &admin, "manager", &grants("manage"));
     manager
         .call("PUT /v1/queues/wide", r#"{"partitions":5}"#)
         .fails(409, "TOO_FEW_PARTITIONS");
@@ -431,7 +436,7 @@ fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option(
         json!([0, 0, 0, 0, 0, 0])
     );
     publish(&admin, &[5]);
-    let worker = user(&api, &admin, "worker", &grants("consume"));
+    let worker = create_user_client(&api, &admin, "worker", &grants("consume"));
     assert_eq!(
         settle(&worker, &lease(&worker, 1), "ack")[0]["settled"],
         true
@@ -459,7 +464,7 @@ pub(super) fn spread_over_shards(api: &Curl) -> [String; 3] {
         });
         let first = first?;
         let second = second?;
-        let idle = each(&layout["nodes"], "name")
+        let idle = pluck(&layout["nodes"], "name")
             .into_iter()
             .find(|it| *it != first && *it != second)?;
         if first == second {
@@ -529,7 +534,7 @@ fn client_certificate_authenticates_requests_that_a_follower_forwards_to_any_sha
     publish(&api, &[0, 1, 2, 3]);
     assert_eq!(stat_by_partition(&api, "ready"), [1, 1, 1, 1]);
     assert_eq!(
-        each(&settle(&api, &lease(&api, 4), "ack"), "settled"),
+        pluck(&settle(&api, &lease(&api, 4), "ack"), "settled"),
         [true; 4]
     );
     let woken = scope(|scope| {
@@ -577,7 +582,7 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
         api.ok(&format!("PUT /v1/workflows/w/runs/{key}?key={key}"), "");
     }
     let runs = api.get("/v1/workflows/w/runs")["runs"].take();
-    let reachable = each(&runs, "partition")
+    let reachable = pluck(&runs, "partition")
         .iter()
         .filter(|it| **it == 0)
         .count();
@@ -636,9 +641,9 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
         api.ok("POST /v1/queues/q/receive", "")["unavailable_partitions"],
         json!([1, 3])
     );
-    assert_eq!(each(&settle(&api, &held, "ack"), "settled"), [true, false]);
+    assert_eq!(pluck(&settle(&api, &held, "ack"), "settled"), [true, false]);
     publish(&api, &[0, 2]);
-    assert_eq!(each(&lease(&api, 2).into(), "partition"), [0, 2]);
+    assert_eq!(pluck(&lease(&api, 2).into(), "partition"), [0, 2]);
     api.call("POST /v1/queues/q/purge", "")
         .fails(504, "only 2 of the partitions");
     [data_node, other]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::{admin_token, api_of, user, with_token};
+use super::{admin_token, api_of, create_user_client, with_token};
 use crate::harness::curl::{Curl, Reply};
 use crate::harness::{Cluster, s, until};
 use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, PeekOrConsume, ReadAndWrite, User};
@@ -190,11 +190,11 @@ fn populate_cluster(admin: &Curl) {
     admin.ok("POST /v1/queues/q/messages", "x");
     admin.ok("POST /v1/queues/q/receive", "");
     until("a sample", s(30), || {
-        shows_something(&admin.get("/v1/rates")).then_some(())
+        has_visible_items(&admin.get("/v1/rates")).then_some(())
     });
 }
 
-fn shows_something(answer: &Value) -> bool {
+fn has_visible_items(answer: &Value) -> bool {
     let answer = answer.to_string();
     ["\"q\"", "\"default\"", "\"length\":1"]
         .iter()
@@ -214,19 +214,19 @@ fn every_route_needs_its_permission() {
     );
     let admin = with_token(&api, &admin_token(&api));
     populate_cluster(&admin);
-    let stranger = user(&api, &admin, "stranger", &grants("elsewhere", &PERMISSIONS));
-    let all = user(&api, &admin, "all", &grants("default", &PERMISSIONS));
+    let stranger = create_user_client(&api, &admin, "stranger", &grants("elsewhere", &PERMISSIONS));
+    let all = create_user_client(&api, &admin, "all", &grants("default", &PERMISSIONS));
     let with_and_without = BTreeMap::from(PERMISSIONS.map(|one| {
         let others: Vec<&str> = PERMISSIONS
             .into_iter()
             .filter(|other| *other != one)
             .collect();
-        let with = user(&api, &admin, one, &grants("default", &[one]));
+        let with = create_user_client(&api, &admin, one, &grants("default", &[one]));
         (
             one,
             (
                 with,
-                user(
+                create_user_client(
                     &api,
                     &admin,
                     &format!("no-{one}"),
@@ -272,7 +272,8 @@ fn every_route_needs_its_permission() {
         assert_matches!(reply.status, 200..300 | 404 | 409, "{route}: {reply:?}");
         if matches!(needs, Filtered) {
             assert!(
-                !shows_something(&reply.json()) && shows_something(&call(&all, route, body).json()),
+                !has_visible_items(&reply.json())
+                    && has_visible_items(&call(&all, route, body).json()),
                 "{route}"
             );
         }
@@ -284,7 +285,7 @@ fn discarding_parked_messages_by_reason_needs_peek_and_redrive_permissions() {
     let (_cluster, api) = super::single_node(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let statuses = [&["peek"][..], &["redrive"], &["peek", "redrive"]].map(|permissions| {
-        let caller = user(
+        let caller = create_user_client(
             &api,
             &admin,
             &permissions.concat(),

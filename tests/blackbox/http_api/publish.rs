@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{BATCH, each, single_node, stats};
+use super::{BATCH, pluck, single_node, stats};
 
 #[test]
 fn concurrent_http_publishes_each_get_their_own_position_or_error() {
@@ -95,16 +95,16 @@ fn the_three_modes_of_cloudevents_store_the_same_message() {
         "POST /v1/queues/q/events",
         format!("[{},{}]", event(1), event(3)),
     );
-    assert_eq!(each(&receipts["receipts"], "duplicate"), [true, false]);
+    assert_eq!(pluck(&receipts["receipts"], "duplicate"), [true, false]);
     let stored = api.get("/v1/queues/q/messages")["messages"].take();
-    assert_eq!(each(&stored, "id"), ["/a%20b 1", "/a%20b 2", "/a%20b 3"]);
+    assert_eq!(pluck(&stored, "id"), ["/a%20b 1", "/a%20b 2", "/a%20b 3"]);
     for (field, value) in [
         ("body", r#"{"n":1}"#),
         ("key", "k"),
         ("subject", "order.paid"),
         ("content_type", "application/json"),
     ] {
-        assert_eq!(each(&stored, field), [value; 3]);
+        assert_eq!(pluck(&stored, field), [value; 3]);
     }
     api.call("POST /v1/queues/q/events", "x")
         .fails(400, "ce-specversion");

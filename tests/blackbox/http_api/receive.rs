@@ -6,7 +6,7 @@ use std::thread::sleep;
 
 use serde_json::{Value, json};
 
-use super::{api_of, each, single_node, stats};
+use super::{api_of, pluck, single_node, stats};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, s, until};
 
@@ -34,7 +34,7 @@ fn receive_of_ready_messages_takes_one_log_entry_and_leases_nothing_later() {
     let entries = (0..5).map(|_| {
         publish(&api, 1);
         let before = cluster.replica(0).last;
-        assert_eq!(each(&receive(&api, r#"{"count":9}"#), "body"), ["1"]);
+        assert_eq!(pluck(&receive(&api, r#"{"count":9}"#), "body"), ["1"]);
         cluster.replica(0).last - before
     });
     // Take the minimum over several tries, because a timer may add a log entry of its own.
@@ -60,7 +60,7 @@ fn caller_that_disconnects_during_the_attach_leaves_no_lease() {
     drop(socket);
     sleep(s(1) / 2);
     followers().for_each(|index| cluster.nodes()[index].thaw());
-    assert_eq!(each(&receive(&api, r#"{"wait_ms":20000}"#), "body"), ["1"]);
+    assert_eq!(pluck(&receive(&api, r#"{"wait_ms":20000}"#), "body"), ["1"]);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
     publish(&api, 3);
     let held = receive(&api, r#"{"count":2}"#);
-    assert_eq!(each(&held, "body"), ["1", "2"]);
+    assert_eq!(pluck(&held, "body"), ["1", "2"]);
     // Wait longer than a consumer session without a stream would normally last.
     sleep(s(2));
     cluster.kill(leader);
@@ -79,12 +79,12 @@ fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
         (api.call("GET /v1/queues/q", "").status == 200).then_some(())
     });
     sleep(s(2));
-    assert_eq!(each(&receive(&api, r#"{"count":9}"#), "body"), ["3"]);
+    assert_eq!(pluck(&receive(&api, r#"{"count":9}"#), "body"), ["3"]);
     let results = settle(
         &api,
         &json!([{ "lease": held[0]["lease"] }, { "lease": "q:2:77" }, { "lease": held[1]["lease"] }]),
     );
-    assert_eq!(each(&results, "settled"), [true, false, true]);
+    assert_eq!(pluck(&results, "settled"), [true, false, true]);
     assert_eq!(results[1]["error"]["reason"], "STALE_LEASE");
     assert_eq!(
         (&stats(&api)["acknowledged"], &stats(&api)["consumers"]),
@@ -132,7 +132,7 @@ fn totally_ordered_queue_delivers_the_next_message_only_after_the_previous_is_se
         "POST /v1/transact",
         json!({ "settle": [{ "lease": second[0]["lease"] }] }).to_string(),
     );
-    assert_eq!(each(&receive(&api, ""), "body"), ["3"]);
+    assert_eq!(pluck(&receive(&api, ""), "body"), ["3"]);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_long_poll_that_was_abandoned_takes_no_message() {
     );
     until_no_consumers(&api);
     publish(&api, 1);
-    assert_eq!(each(&receive(&api, ""), "attempt"), [1]);
+    assert_eq!(pluck(&receive(&api, ""), "attempt"), [1]);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn auto_ack_receive_returns_acknowledged_messages_without_leases() {
     let (_cluster, api) = single_node(&[], r#"{"auto_ack":true}"#);
     publish(&api, 2);
     assert_eq!(
-        each(&receive(&api, r#"{"count":5}"#), "lease"),
+        pluck(&receive(&api, r#"{"count":5}"#), "lease"),
         [Value::Null, Value::Null]
     );
     assert_eq!(stats(&api)["acknowledged"], 2);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::{admin_token, api_of, each, user, with_token};
+use super::{admin_token, api_of, create_user_client, pluck, with_token};
 use crate::harness::curl::{Curl, Reply};
 use crate::harness::{Cluster, s, until};
 use crate::shards::run;
@@ -21,14 +21,14 @@ fn single_node() -> (Cluster, Curl) {
 }
 
 /// An Avro record of `int` fields without defaults, as the body of a request.
-fn record(name: &str, fields: &[&str]) -> Value {
+fn avro_record_request(name: &str, fields: &[&str]) -> Value {
     let fields = Vec::from_iter(fields.iter().map(|it| json!({ "name": it, "type": "int" })));
     let schema = json!({ "type": "record", "name": name, "fields": fields });
     json!({ "schema": schema.to_string() })
 }
 
 /// A record with a field of the type `Money`, from version 1 of the subject `money`.
-fn order() -> Value {
+fn order_schema_request() -> Value {
     let fields = json!([{ "name": "total", "type": "Money" }]);
     let schema = json!({ "type": "record", "name": "Order", "fields": fields });
     let reference = json!({ "name": "Money", "subject": "money", "version": 1 });
@@ -101,8 +101,8 @@ fn equal_schemas_share_an_id_across_spellings_and_subjects() {
 #[test]
 fn level_decides_which_versions_a_change_must_fit() {
     let (_cluster, registry) = single_node();
-    register(&registry, "s", &record("R", &["a"]));
-    let wider = record("R", &["a", "b"]);
+    register(&registry, "s", &avro_record_request("R", &["a"]));
+    let wider = avro_record_request("R", &["a", "b"]);
     assert_error(
         &post(&registry, "s", &wider),
         409,
@@ -118,7 +118,7 @@ fn level_decides_which_versions_a_change_must_fit() {
     assert_eq!(registry.ok(check, wider.to_string())["is_compatible"], true);
     assert_eq!(register(&registry, "s", &wider), 2);
 
-    let only_b = record("R", &["b"]);
+    let only_b = avro_record_request("R", &["b"]);
     registry.ok(
         "PUT /config/s",
         r#"{"compatibility":"BACKWARD_TRANSITIVE"}"#,
@@ -144,7 +144,7 @@ fn unsupported_and_oversized_requests_store_nothing() {
         json!({ "schema": "\"int\"", "ruleSet": { "domainRules": [{ "name": "pii" }] } });
     for body in [
         json!({ "schema": "{" }),
-        order(),
+        order_schema_request(),
         with_doc(256 << 10),
         from_file,
         with_rules,
@@ -152,7 +152,7 @@ fn unsupported_and_oversized_requests_store_nothing() {
         assert_code(&post(&registry, "s", &body), 42201);
     }
     assert_error(
-        &post(&registry, ":.context:s", &record("R", &[])),
+        &post(&registry, ":.context:s", &avro_record_request("R", &[])),
         400,
         "contexts",
     );
@@ -169,8 +169,12 @@ fn deletion_respects_references_and_never_frees_an_id() {
     let (cluster, _) = single_node();
     run(&cluster, "namespace create shop").ok();
     let registry = registry_of(&cluster, 0, "shop");
-    register(&registry, "money", &record("Money", &["cents"]));
-    register(&registry, "orders", &order());
+    register(
+        &registry,
+        "money",
+        &avro_record_request("Money", &["cents"]),
+    );
+    register(&registry, "orders", &order_schema_request());
     assert_eq!(
         registry.get("/subjects/money/versions/1/referencedby"),
         json!([2])
@@ -187,7 +191,7 @@ fn deletion_respects_references_and_never_frees_an_id() {
     );
     assert_eq!(registry.ok("DELETE /subjects/money", ""), json!([1]));
     assert_eq!(registry.get("/subjects"), json!([]));
-    assert_eq!(registry.get("/schemas/ids/2"), order());
+    assert_eq!(registry.get("/schemas/ids/2"), order_schema_request());
     assert_code(
         &registry.call("DELETE /subjects/money?permanent=true", ""),
         42206,
@@ -198,7 +202,11 @@ fn deletion_respects_references_and_never_frees_an_id() {
     registry.ok("DELETE /subjects/money?permanent=true", "");
     assert_code(&registry.call("GET /schemas/ids/2", ""), 40403);
     assert_eq!(
-        register(&registry, "money", &record("Money", &["cents"])),
+        register(
+            &registry,
+            "money",
+            &avro_record_request("Money", &["cents"])
+        ),
         3
     );
     run(&cluster, "schema delete money --permanent --namespace shop").ok();
@@ -208,7 +216,7 @@ fn deletion_respects_references_and_never_frees_an_id() {
 #[test]
 fn import_keeps_ids_and_needs_its_mode() {
     let (_cluster, registry) = single_node();
-    let numbered = |name: &str, id: u32, version: u32| json!({ "schema": record(name, &[])["schema"], "id": id, "version": version });
+    let numbered = |name: &str, id: u32, version: u32| json!({ "schema": avro_record_request(name, &[])["schema"], "id": id, "version": version });
     assert_code(&post(&registry, "s", &numbered("A", 100, 7)), 42205);
     registry.ok("PUT /mode/s", r#"{"mode":"IMPORT"}"#);
     for _ in 0..2 {
@@ -218,15 +226,21 @@ fn import_keeps_ids_and_needs_its_mode() {
     for body in [
         numbered("C", 100, 8),
         numbered("C", 101, 7),
-        record("C", &[]),
+        avro_record_request("C", &[]),
     ] {
         assert_code(&post(&registry, "s", &body), 42205);
     }
     assert_eq!(registry.get("/subjects/s/versions"), json!([3, 7]));
-    assert_eq!(register(&registry, "other", &record("C", &[])), 101);
+    assert_eq!(
+        register(&registry, "other", &avro_record_request("C", &[])),
+        101
+    );
 
     registry.ok("PUT /mode", r#"{"mode":"READONLY"}"#);
-    assert_code(&post(&registry, "third", &record("D", &[])), 42205);
+    assert_code(
+        &post(&registry, "third", &avro_record_request("D", &[])),
+        42205,
+    );
     assert_code(&registry.call("DELETE /subjects/other", ""), 42205);
 }
 
@@ -239,13 +253,13 @@ fn grants_of_a_queue_cover_its_subjects_and_changes_are_audited() {
     let login = |name: &str, namespace: &str, permission: &str| {
         let grant =
             json!({ "namespace": namespace, "pattern": "orders", "permissions": [permission] });
-        user(&registry, &admin, name, &json!([grant]))
+        create_user_client(&registry, &admin, name, &json!([grant]))
     };
     let writer = login("writer", "default", "publish");
     let reader = login("reader", "default", "consume");
     let stranger = login("stranger", "other", "manage");
 
-    let schema = record("R", &[]);
+    let schema = avro_record_request("R", &[]);
     register(&writer, "orders-value", &schema);
     writer.ok(
         "PUT /config/orders-value",
@@ -277,7 +291,7 @@ fn grants_of_a_queue_cover_its_subjects_and_changes_are_audited() {
     owner.ok("PUT /config/orders-value", r#"{"compatibility":"NONE"}"#);
     owner.ok("DELETE /subjects/orders-value", "");
     let audit = admin.get("/v1/audit");
-    let mut actions = each(&audit["records"], "action");
+    let mut actions = pluck(&audit["records"], "action");
     actions.retain(|it| it.to_string().contains("schema"));
     assert_eq!(
         actions,
@@ -288,14 +302,17 @@ fn grants_of_a_queue_cover_its_subjects_and_changes_are_audited() {
 #[test]
 fn quota_refuses_new_schemas_but_not_known_ones_or_deletions() {
     let (cluster, registry) = single_node();
-    register(&registry, "s", &record("R", &["a"]));
+    register(&registry, "s", &avro_record_request("R", &["a"]));
     run(&cluster, "namespace update default --max-bytes 1").ok();
     assert_error(
-        &post(&registry, "t", &record("T", &[])),
+        &post(&registry, "t", &avro_record_request("T", &[])),
         422,
         "QUOTA_REACHED",
     );
-    assert_eq!(register(&registry, "s", &record("R", &["a"])), 1);
+    assert_eq!(
+        register(&registry, "s", &avro_record_request("R", &["a"])),
+        1
+    );
     run(&cluster, "schema delete s --permanent").ok();
 }
 
@@ -307,7 +324,7 @@ fn racing_registrations_get_different_ids_across_leader_kills() {
     let registries = Vec::from_iter((0..3).map(|node| registry_of(&cluster, node, "default")));
     let race = |racer: usize| {
         let register = |nth: usize| {
-            let schema = record(&format!("R{racer}_{nth}"), &[]);
+            let schema = avro_record_request(&format!("R{racer}_{nth}"), &[]);
             let id = until("a registration", s(60), || {
                 let try_node =
                     |it: &Curl| post(it, &format!("s{racer}-{nth}"), &schema).json()["id"].as_u64();
@@ -346,18 +363,22 @@ fn registry_moves_with_its_namespace() {
     let (cluster, _) = single_node();
     run(&cluster, "namespace create shop").ok();
     let registry = registry_of(&cluster, 0, "shop");
-    register(&registry, "money", &record("Money", &["cents"]));
+    register(
+        &registry,
+        "money",
+        &avro_record_request("Money", &["cents"]),
+    );
     run(&cluster, "shard split shop").ok();
-    assert_eq!(register(&registry, "orders", &order()), 2);
+    assert_eq!(register(&registry, "orders", &order_schema_request()), 2);
 }
 
 #[test]
 fn restored_cluster_does_not_repeat_a_lost_id() {
     let (mut cluster, registry) = single_node();
-    register(&registry, "kept", &record("A", &[]));
+    register(&registry, "kept", &avro_record_request("A", &[]));
     let backup = cluster.path("backup");
     run(&cluster, &format!("cluster backup {backup}")).ok();
-    let lost = register(&registry, "lost", &record("B", &[]));
+    let lost = register(&registry, "lost", &avro_record_request("B", &[]));
 
     cluster.destroy();
     let data = cluster.nodes()[0].data_dir.display();
@@ -369,24 +390,28 @@ fn restored_cluster_does_not_repeat_a_lost_id() {
     cluster.start_all();
     cluster.leader();
     assert_eq!(registry.get("/subjects"), json!(["kept"]));
-    let next = register(&registry, "new", &record("C", &[]));
+    let next = register(&registry, "new", &avro_record_request("C", &[]));
     assert!(lost < next && next < 1 << 31, "{next}");
 }
 
 #[test]
 fn export_and_import_keep_ids_references_and_deletions() {
     let (source, registry) = single_node();
-    register(&registry, "gone", &record("Gone", &[]));
-    register(&registry, "money", &record("Money", &["cents"]));
+    register(&registry, "gone", &avro_record_request("Gone", &[]));
+    register(
+        &registry,
+        "money",
+        &avro_record_request("Money", &["cents"]),
+    );
     // `bills` refers to `money` but sorts before it, so name order is not dependency order.
-    register(&registry, "bills", &order());
+    register(&registry, "bills", &order_schema_request());
     run(&source, "schema delete gone").ok();
     run(&source, "schema compatibility full --subject money").ok();
     run(&source, "queue create bills --schema-id 3").ok();
     let exported = run(&source, "export").ok().stdout;
 
     let (taken, other) = single_node();
-    register(&other, "other", &record("Other", &[]));
+    register(&other, "other", &avro_record_request("Other", &[]));
     let file = taken.file("definitions.yaml", &exported);
     run(&taken, &format!("import {file} --dry-run")).fails(1, &["belongs to another schema"]);
 
@@ -394,7 +419,7 @@ fn export_and_import_keep_ids_references_and_deletions() {
     let file = target.file("definitions.yaml", &exported);
     run(&target, &format!("import {file}")).ok();
     assert_eq!(run(&target, "export").ok().stdout, exported);
-    assert_eq!(copy.get("/schemas/ids/3"), order());
+    assert_eq!(copy.get("/schemas/ids/3"), order_schema_request());
     assert_eq!(copy.get("/subjects"), json!(["bills", "money"]));
     assert_eq!(
         run(&target, &format!("import {file}")).ok().stdout,
@@ -432,8 +457,12 @@ fn check_names_the_field_and_registers_nothing() {
 #[test]
 fn peek_decodes_the_bodies_that_have_a_schema() {
     let (cluster, registry) = single_node();
-    register(&registry, "money", &record("Money", &["cents"]));
-    register(&registry, "q-value", &order());
+    register(
+        &registry,
+        "money",
+        &avro_record_request("Money", &["cents"]),
+    );
+    register(&registry, "q-value", &order_schema_request());
     let api = api_of(&cluster, 0);
     api.ok("PUT /v1/queues/q", "");
     let bodies: [&[u8]; 4] = [
@@ -447,7 +476,7 @@ fn peek_decodes_the_bodies_that_have_a_schema() {
     }
     let peeked = run(&cluster, "peek q -o json").ok().lines();
     let decoded = json!([{ "total": { "cents": 7 } }, null, null, null]);
-    assert_eq!(Value::from(each(&peeked.into(), "decoded")), decoded);
+    assert_eq!(Value::from(pluck(&peeked.into(), "decoded")), decoded);
     assert!(
         run(&cluster, "peek q")
             .ok()

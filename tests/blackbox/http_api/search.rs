@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{BATCH, each, single_node, text};
+use super::{BATCH, pluck, single_node, text};
 use crate::harness::curl::Curl;
 
 const SUB: &str = "/v1/queues/q/subscriptions/default";
@@ -25,7 +25,7 @@ fn matching_positions(api: &Curl, query: &str) -> Vec<u64> {
             "{SUB}/messages?max_body_bytes=0&from={at}&{query}"
         ));
         positions.extend(
-            each(&page["messages"], "position")
+            pluck(&page["messages"], "position")
                 .iter()
                 .filter_map(Value::as_u64),
         );
@@ -103,10 +103,10 @@ fn text_search_matches_ids_keys_and_bodies_across_all_queues() {
         .into_iter(),
     );
     let all = api.get("/v1/search?text=1042")["subscriptions"].take();
-    assert_eq!(each(&all, "queue"), ["q", "r"]);
+    assert_eq!(pluck(&all, "queue"), ["q", "r"]);
     assert_eq!(all[0]["status"]["state"], "ready");
     assert_eq!(
-        [0, 1].map(|nth| each(&all[nth]["messages"], "position")),
+        [0, 1].map(|nth| pluck(&all[nth]["messages"], "position")),
         [vec![1], vec![1, 2]]
     );
 }
@@ -115,7 +115,7 @@ fn text_search_matches_ids_keys_and_bodies_across_all_queues() {
 fn parked_messages_are_grouped_by_failure_type_and_redriven_by_type_or_position() {
     let (_cluster, api) = single_node(&[], "");
     publish(&api, "q", (0..5).map(|_| json!({ "body": "" })));
-    let leases = each(
+    let leases = pluck(
         &api.ok("POST /v1/queues/q/receive", r#"{"count":5}"#)["messages"],
         "lease",
     );
@@ -132,7 +132,7 @@ fn parked_messages_are_grouped_by_failure_type_and_redriven_by_type_or_position(
         parks.collect::<Value>().to_string(),
     );
     let kinds = api.get(&format!("{SUB}/parked?by_kind=true"))["reasons"].take();
-    assert_eq!(each(&kinds, "reason"), ["Timeout", "Unpaid: order …"]);
+    assert_eq!(pluck(&kinds, "reason"), ["Timeout", "Unpaid: order …"]);
     for selection in [
         json!({ "kind": "Unpaid: order …" }),
         json!({ "positions": [5, 3] }),
@@ -163,7 +163,7 @@ fn newer_partial_matches_do_not_crowd_out_exact_ones() {
     );
     let found = api.get("/v1/search?text=o-1");
     assert_eq!(
-        each(&found["subscriptions"][0]["messages"], "position")[..2],
+        pluck(&found["subscriptions"][0]["messages"], "position")[..2],
         [1, 2]
     );
 }

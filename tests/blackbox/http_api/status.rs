@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{each, single_node, text};
+use super::{pluck, single_node, text};
 use crate::harness::curl::Curl;
 
 const OPTIONS: &str = "PUT /v1/queues/q/subscriptions/default/options";
@@ -94,7 +94,7 @@ fn explain_endpoint_names_the_tenant_that_reached_its_rate_limit() {
             .ok("POST /v1/queues/q/messages", tenant);
     }
     assert_eq!(
-        each(
+        pluck(
             &api.ok("POST /v1/queues/q/receive", r#"{"count":9}"#)["messages"],
             "body"
         ),
@@ -125,7 +125,7 @@ fn message_key_header_must_be_utf8_or_base64() {
         api.header(header).ok("POST /v1/queues/q/messages", "x");
     }
     assert_eq!(
-        each(&api.get("/v1/queues/q/messages")["messages"], "key"),
+        pluck(&api.get("/v1/queues/q/messages")["messages"], "key"),
         ["Müller"; 2]
     );
 }
@@ -141,7 +141,7 @@ fn retry_with_a_different_traceparent_header_is_still_deduplicated() {
         traced.ok("POST /v1/queues/q/messages", "x");
     }
     assert_eq!(
-        each(&api.get("/v1/queues/q/messages")["messages"], "headers"),
+        pluck(&api.get("/v1/queues/q/messages")["messages"], "headers"),
         [json!({ "traceparent": parent(1) })]
     );
 }

@@ -3,7 +3,7 @@
 use quorate_client::{Run, RunError};
 use serde_json::{Value, json};
 
-use super::{admin_token, api_of, each, single_node, user, with_token};
+use super::{admin_token, api_of, create_user_client, pluck, single_node, with_token};
 use crate::fixture;
 use crate::harness::{Cluster, runtime, s, until};
 
@@ -53,7 +53,7 @@ fn runs_are_started_signalled_and_cancelled_through_any_node() {
         api.get(&format!("{RUNS}/b?wait_ms=30000"))["state"],
         "cancelled"
     );
-    assert_eq!(each(&api.get(RUNS)["runs"], "id"), ["b", "a/1"]);
+    assert_eq!(pluck(&api.get(RUNS)["runs"], "id"), ["b", "a/1"]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_run_parks_if_its_worker_may_not_publish_a_step() {
     let admin = with_token(&api, &admin_token(&api));
     admin.ok("PUT /v1/workflows/w", r#"{"max_attempts":1}"#);
     let grants = json!([{ "namespace": "default", "resource": "queue", "pattern": "w", "permissions": ["consume"] }]);
-    user(&api, &admin, "worker", &grants);
+    create_user_client(&api, &admin, "worker", &grants);
     let token = admin.ok("POST /v1/users/worker/tokens", r#"{"name":"own"}"#);
     let builder = quorate_client::Client::builder().endpoints([cluster.endpoints()]);
     let runtime = runtime();

@@ -14,7 +14,7 @@ use crate::harness::{Cluster, Command, Running, python, runtime, s, until};
 
 /// The Python interpreter of a virtual environment with `requirements.txt` installed. It is created
 /// on first use.
-fn python() -> PathBuf {
+fn python_interpreter() -> PathBuf {
     static PYTHON: LazyLock<PathBuf> =
         LazyLock::new(|| python::installed("tests/foreign/requirements.txt", "foreign-python"));
     PYTHON.clone()
@@ -29,7 +29,7 @@ impl PythonClient {
     fn start(endpoint: &str) -> Self {
         let program = root().join("tests/foreign/scenario.py");
         let protos = root().join("proto/proto");
-        let [python, program, protos] = [python(), program, protos]
+        let [python, program, protos] = [python_interpreter(), program, protos]
             .map(|path| path.to_str().expect("a path in UTF-8").to_owned());
         let args = [
             "-E",
@@ -169,7 +169,7 @@ fn run_with_fault(fault: impl FnOnce(&mut Cluster, usize)) {
             .collect::<Vec<_>>(),
         "each once"
     );
-    check_verbs(&foreign.step("verbs"), &cluster);
+    check_basic_operations(&foreign.step("verbs"), &cluster);
     check_transact(&foreign.step("transact"), &cluster);
 
     foreign.step("working");
@@ -180,10 +180,10 @@ fn run_with_fault(fault: impl FnOnce(&mut Cluster, usize)) {
         cluster.node(leader).thaw();
     }
     check_stream(&done, &cluster);
-    check_steps(&done, &cluster);
+    check_retried_transactions(&done, &cluster);
 }
 
-fn check_verbs(report: &Value, cluster: &Cluster) {
+fn check_basic_operations(report: &Value, cluster: &Cluster) {
     let seen = [
         "a 1 release done",
         "a 1 retry done",
@@ -298,7 +298,7 @@ fn check_stream(done: &Value, cluster: &Cluster) {
 }
 
 /// Checks that transactions retried after a lost response were applied exactly once.
-fn check_steps(done: &Value, cluster: &Cluster) {
+fn check_retried_transactions(done: &Value, cluster: &Cluster) {
     let steps = done["steps"].as_u64().expect("a figure");
     assert!(
         done["reopened"].as_u64() > Some(0),
@@ -320,7 +320,7 @@ fn check_steps(done: &Value, cluster: &Cluster) {
 }
 
 /// The protocol page that the client is based on.
-fn page() -> String {
+fn protocol_page() -> String {
     fs::read_to_string(root().join("docs/protocol.md")).expect("docs/protocol.md")
 }
 
@@ -336,7 +336,7 @@ fn read_files(dir: &str, end: &str) -> Vec<String> {
 
 #[test]
 fn protocol_docs_list_every_client_error_reason() {
-    let page = page();
+    let page = protocol_page();
     let list =
         fs::read_to_string(root().join("client/src/reason.rs")).expect("the client's reasons");
     let (_, list) = list
@@ -357,7 +357,7 @@ fn protocol_docs_list_every_client_error_reason() {
 
 #[test]
 fn protocol_docs_list_every_rpc() {
-    let page = page();
+    let page = protocol_page();
     let mut service = String::new();
     let mut calls = 0;
     let mut missing = Vec::new();

@@ -25,13 +25,13 @@ fn read(name: &str) -> String {
     fs::read_to_string(root().join(name)).expect(name)
 }
 
-fn page() -> String {
+fn guide_page() -> String {
     read(PAGE)
 }
 
 #[test]
 fn the_guide_runs_as_written() {
-    let mut blocks = blocks(&page());
+    let mut blocks = blocks(&guide_page());
     assert_eq!(
         blocks.remove(0).commands,
         START_COMMANDS,
@@ -162,7 +162,7 @@ fn cargo_toml_in_the_guide_matches_the_workspace_dependency_versions() {
     let text = fs::read_to_string(root().join("Cargo.toml")).expect("the root's Cargo.toml");
     let ours: toml::Table = text.parse().expect("a manifest");
     let ours = &ours["workspace"]["dependencies"];
-    let blocks = fenced(&page());
+    let blocks = fenced(&guide_page());
     let block = blocks
         .iter()
         .find(|block| block.language == "toml")

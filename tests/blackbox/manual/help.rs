@@ -154,13 +154,13 @@ fn cluster_for(page: &Page) -> Cluster {
     match page.name().as_str() {
         MOVE_PAGE | UNPIN_PAGE | SPLIT_PAGE => with_shard_on(1, [0, 1, 2]),
         REFOUND_PAGE => with_shard_on(3, [3, 4, 5]),
-        TRANSACTIONS_PAGE => with_open_transaction(),
+        TRANSACTIONS_PAGE => cluster_with_open_kafka_transaction(),
         _ => Cluster::start(3, &[]),
     }
 }
 
 /// Starts a cluster in which a Kafka producer has died in the middle of a transaction.
-fn with_open_transaction() -> Cluster {
+fn cluster_with_open_kafka_transaction() -> Cluster {
     let kafka = free_addr();
     let cluster = Cluster::start(1, &["--kafka-addr", &kafka]);
     let mut producer = std::process::Command::new("kcat")
@@ -334,7 +334,7 @@ impl Sandbox {
             .iter()
             .any(|verb| line.starts_with(verb));
         let line = if serves {
-            self.on_free_ports(line)
+            self.rewrite_with_free_ports(line)
         } else {
             line.to_owned()
         };
@@ -378,7 +378,7 @@ impl Sandbox {
     }
 
     /// Rewrites a server command to listen on free ports and to join this cluster.
-    fn on_free_ports(&self, line: &str) -> String {
+    fn rewrite_with_free_ports(&self, line: &str) -> String {
         let line = line.replace(
             "--join 127.0.0.1:7401",
             &format!("--join {}", self.cluster.nodes()[0].peer_addr),

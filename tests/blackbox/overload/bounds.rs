@@ -219,7 +219,7 @@ const READERS: usize = 48;
 
 /// Starts a node with one large message. Also returns its memory use, a client, and a request that
 /// follows the queue.
-fn one_large_message(
+fn start_with_one_large_message(
     runtime: &Runtime,
     compression: Compression,
 ) -> (Cluster, u64, QueuesClient<Channel>, wire::ReadRequest) {
@@ -276,7 +276,8 @@ fn one_large_message(
 #[test]
 fn unread_last_responses_count_against_the_send_budget() {
     let runtime = runtime();
-    let (_cluster, _, mut queues, request) = one_large_message(&runtime, Compression::None);
+    let (_cluster, _, mut queues, request) =
+        start_with_one_large_message(&runtime, Compression::None);
     let _unread = runtime.block_on(async {
         let mut unread = Vec::new();
         for _ in 0..READERS {
@@ -298,7 +299,7 @@ fn unread_last_responses_count_against_the_send_budget() {
 #[test]
 fn simultaneous_reads_of_a_compressed_message_stay_within_the_send_budget() {
     let runtime = runtime();
-    let (cluster, _, queues, request) = one_large_message(&runtime, Compression::Lz4);
+    let (cluster, _, queues, request) = start_with_one_large_message(&runtime, Compression::Lz4);
     let peak = || proc_status_bytes(cluster.nodes()[0].pid(), "VmHWM:");
     let before = peak();
     let read = async |_| {
@@ -322,7 +323,8 @@ fn simultaneous_reads_of_a_compressed_message_stay_within_the_send_budget() {
 #[test]
 fn idle_streams_do_not_keep_the_memory_of_a_large_message() {
     let runtime = runtime();
-    let (cluster, before, mut queues, request) = one_large_message(&runtime, Compression::None);
+    let (cluster, before, mut queues, request) =
+        start_with_one_large_message(&runtime, Compression::None);
     let _idle = runtime.block_on(async {
         let mut idle = Vec::new();
         for _ in 0..READERS {
@@ -390,7 +392,7 @@ where
     T: prost::Message,
 {
     let runtime = runtime();
-    let (cluster, before, ..) = one_large_message(&runtime, Compression::None);
+    let (cluster, before, ..) = start_with_one_large_message(&runtime, Compression::None);
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
     let _idle = runtime.block_on(async {
         let channel = Channel::from_shared(address).expect("an address");

@@ -20,12 +20,15 @@ use crate::overload::hostile::{LARGE_REQUEST_BYTES, half_send};
 type Attack = fn(&str, &AtomicBool);
 
 const ATTACKS: [(&str, Attack); 6] = [
-    ("requests that arrive byte by byte", byte_by_byte),
-    ("a thousand connections a second", flood),
-    ("headers of a mebibyte", long_headers),
-    ("streams that are not read", unread_streams),
-    ("long messages that are not taken", unread_large_messages),
-    ("messages that do not end", unfinished_requests),
+    ("requests that arrive byte by byte", send_byte_by_byte),
+    ("a thousand connections a second", flood_with_connections),
+    ("headers of a mebibyte", send_long_headers),
+    ("streams that are not read", open_unread_streams),
+    (
+        "long messages that are not taken",
+        request_unread_large_messages,
+    ),
+    ("messages that do not end", send_unfinished_requests),
 ];
 /// The most memory that a node may use during any of the attacks.
 const MEMORY_MAX: u64 = 400 * MIB;
@@ -47,7 +50,7 @@ fn keep_running(stop: &AtomicBool) -> bool {
     !stop.load(Ordering::Relaxed)
 }
 
-fn byte_by_byte(address: &str, stop: &AtomicBool) {
+fn send_byte_by_byte(address: &str, stop: &AtomicBool) {
     let call = frame(
         HEADERS,
         END_HEADERS,
@@ -73,7 +76,7 @@ fn byte_by_byte(address: &str, stop: &AtomicBool) {
     }
 }
 
-fn flood(address: &str, stop: &AtomicBool) {
+fn flood_with_connections(address: &str, stop: &AtomicBool) {
     let mut last = Vec::new();
     while keep_running(stop) {
         last = (0..10).filter_map(|_| connect(address).ok()).collect();
@@ -81,7 +84,7 @@ fn flood(address: &str, stop: &AtomicBool) {
     drop(last);
 }
 
-fn long_headers(address: &str, stop: &AtomicBool) {
+fn send_long_headers(address: &str, stop: &AtomicBool) {
     let value = "x".repeat(16_000);
     let block = headers("/quorate.v1.Queues/List", &[("a", &*value); 64]);
     let mut frames = Vec::new();
@@ -99,7 +102,7 @@ fn long_headers(address: &str, stop: &AtomicBool) {
     }
 }
 
-fn unread_streams(address: &str, stop: &AtomicBool) {
+fn open_unread_streams(address: &str, stop: &AtomicBool) {
     let request = ReadRequest {
         queue: "long".into(),
         ..ReadRequest::default()
@@ -111,7 +114,7 @@ fn unread_streams(address: &str, stop: &AtomicBool) {
     );
 }
 
-fn unread_large_messages(address: &str, stop: &AtomicBool) {
+fn request_unread_large_messages(address: &str, stop: &AtomicBool) {
     let read = ReadRequest {
         queue: "huge".into(),
         ..ReadRequest::default()
@@ -145,7 +148,7 @@ fn call_without_reading(address: &str, stop: &AtomicBool, requests: &[(&str, Vec
     drop(connections);
 }
 
-fn unfinished_requests(address: &str, stop: &AtomicBool) {
+fn send_unfinished_requests(address: &str, stop: &AtomicBool) {
     let runtime = runtime();
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
     let channel = runtime.block_on(endpoint.connect()).expect("a connection");
@@ -156,7 +159,7 @@ fn unfinished_requests(address: &str, stop: &AtomicBool) {
 }
 
 /// A cluster with a queue that takes long to read, and one with a message of nearly 16 MiB.
-fn cluster() -> Cluster {
+fn cluster_with_large_queues() -> Cluster {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "long"]).ok();
     let lines = cluster.file("lines", format!("{}\n", "x".repeat(1000)).repeat(20_000));
@@ -201,7 +204,11 @@ fn rate_under_attack(cluster: &Cluster, attack: Attack, flags: &[&str]) -> f64 {
 #[ignore = "full tier: slow"]
 fn hostile_client_cannot_exhaust_node_memory_or_lock_out_a_publisher() {
     for (name, attack) in ATTACKS {
-        let rate = rate_under_attack(&cluster(), attack, &["--rate", "500", "--seconds", "3"]);
+        let rate = rate_under_attack(
+            &cluster_with_large_queues(),
+            attack,
+            &["--rate", "500", "--seconds", "3"],
+        );
         assert!(rate > 0.0, "nothing was published beside {name}");
     }
 }
@@ -214,7 +221,7 @@ const SHORT: &[&str] = &["--seconds", "2"];
 #[ignore = "measures"]
 fn how_much_a_hostile_client_slows_a_loaded_node() {
     let pair = |attack| {
-        let cluster = cluster();
+        let cluster = cluster_with_large_queues();
         rate_under_attack(&cluster, attack, SHORT) / measure_publish_rate(&cluster, SHORT)
     };
     for (name, attack) in ATTACKS {

@@ -44,7 +44,7 @@ fn snapshot_queues(cluster: &Cluster) -> Vec<Value> {
 }
 
 /// A cluster with a queue `q` that holds one message.
-fn with_one_message() -> Cluster {
+fn cluster_with_one_message() -> Cluster {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
@@ -53,7 +53,7 @@ fn with_one_message() -> Cluster {
 
 #[test]
 fn unknown_queue_is_reported_and_not_created() {
-    let cluster = with_one_message();
+    let cluster = cluster_with_one_message();
     let before = snapshot_queues(&cluster);
     for args in [
         &["publish", "nowhere", "m"][..],
@@ -79,7 +79,7 @@ fn unknown_queue_is_reported_and_not_created() {
 
 #[test]
 fn bad_names_and_settings_are_refused() {
-    let cluster = with_one_message();
+    let cluster = cluster_with_one_message();
     let before = snapshot_queues(&cluster);
     let long = "x".repeat(241);
     for name in ["", "..", " space", "two\nlines", "$exchanges", &long] {
@@ -107,7 +107,7 @@ fn bad_names_and_settings_are_refused() {
 
 #[test]
 fn usage_error_exits_with_code_2_before_any_request() {
-    let cluster = with_one_message();
+    let cluster = cluster_with_one_message();
     let before = snapshot_queues(&cluster);
     for args in [
         &[][..],
@@ -131,7 +131,7 @@ fn usage_error_exits_with_code_2_before_any_request() {
 /// The CLI rejects the body before sending it. The server rejects it from other clients.
 #[test]
 fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
-    let cluster = with_one_message();
+    let cluster = cluster_with_one_message();
     let before = snapshot_queues(&cluster);
     let file = cluster.file("big.bin", "x".repeat(17 * MIB));
     cluster
@@ -261,7 +261,7 @@ async fn last_status<T>(mut answers: Streaming<T>) -> tonic::Status {
 /// Exceeds each limit on a message other than its body size.
 #[test]
 fn message_metadata_limits_are_enforced() {
-    let cluster = with_one_message();
+    let cluster = cluster_with_one_message();
     let before = snapshot_queues(&cluster);
     let long = "x".repeat(257);
     let longer = "x".repeat(1025);
@@ -370,7 +370,7 @@ impl RawConsumer {
 
 #[test]
 fn unleased_message_cannot_be_settled() {
-    let cluster = with_one_message();
+    let cluster = cluster_with_one_message();
     let before = snapshot_queues(&cluster);
     runtime().block_on(async {
         let mut raw = RawConsumer::attach(&cluster, "q", 0).await;
@@ -402,7 +402,7 @@ fn unleased_message_cannot_be_settled() {
 
 #[test]
 fn lease_token_is_rejected_as_stale_after_the_message_is_acked() {
-    let cluster = with_one_message();
+    let cluster = cluster_with_one_message();
     runtime().block_on(async {
         let mut raw = RawConsumer::attach(&cluster, "q", 1).await;
         let delivery = loop {
@@ -430,7 +430,7 @@ fn lease_token_is_rejected_as_stale_after_the_message_is_acked() {
 /// With no node reachable, the exit code is 4 and the error reports the result for each endpoint.
 #[test]
 fn connection_failure_exits_with_code_4() {
-    let mut cluster = with_one_message();
+    let mut cluster = cluster_with_one_message();
     cluster.kill(0);
     let addr = cluster.nodes()[0].client_addr.clone();
     for args in [

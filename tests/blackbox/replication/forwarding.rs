@@ -69,7 +69,7 @@ pub fn client_via(node: &Node, is_open: &Arc<AtomicBool>) -> ClientBuilder {
 }
 
 /// Attaches a raw gRPC consumer to `q` and waits for its first delivery.
-async fn consumer(node: &Node) -> Streaming<v1::ReceiveResponse> {
+async fn attach_raw_consumer(node: &Node) -> Streaming<v1::ReceiveResponse> {
     let attach = v1::Attach {
         queue: "q".into(),
         session: vec![7; 16].into(),
@@ -166,7 +166,7 @@ fn a_forwarded_stream_ends_with_a_reason_when_the_leader_dies_or_hangs() {
         let leader = &cluster.nodes()[cluster.leader()];
         let follower = &cluster.nodes()[cluster.follower()];
         runtime().block_on(async {
-            let mut events = consumer(follower).await;
+            let mut events = attach_raw_consumer(follower).await;
             end(leader);
             let ended = tokio::time::timeout(s(30), events.message())
                 .await
@@ -186,7 +186,7 @@ fn leader_notices_when_a_forwarded_client_disconnects() {
     let has =
         |count| (metric(leader, r#"quorate_connections{port="clients"}"#) == count).then_some(());
     let runtime = runtime();
-    let events = runtime.block_on(consumer(follower));
+    let events = runtime.block_on(attach_raw_consumer(follower));
     until("one connection", s(30), || has(1));
     drop((events, runtime));
     until("no connection", s(30), || has(0));

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::harness::{Cluster, Command, runtime, s};
 
 /// Generates a key pair and the JWK set that publishes its public key.
-fn keys(id: &str) -> (KeyPair, Value) {
+fn generate_key_and_jwks(id: &str) -> (KeyPair, Value) {
     let pair = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
     let x = URL_SAFE_NO_PAD.encode(pair.der_bytes());
     let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": id, "x": x });
@@ -77,8 +77,8 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
     };
     let acceptor =
         Acceptor::for_clients(identity, None, "web".into(), HTTP_1).expect("certificates");
-    let old = keys("old");
-    let new = keys("new");
+    let old = generate_key_and_jwks("old");
+    let new = generate_key_and_jwks("new");
     let text = Arc::new(Mutex::new(old.1.to_string()));
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -152,7 +152,7 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
 
 #[test]
 fn jwt_authenticates_the_user_named_in_its_subject_claim() {
-    let (pair, keys) = keys("a");
+    let (pair, keys) = generate_key_and_jwks("a");
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("keys.json");
     std::fs::write(&path, keys.to_string()).expect("written");

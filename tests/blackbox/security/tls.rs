@@ -18,7 +18,7 @@ struct Secured {
 }
 
 /// Runs `quorate tls`.
-fn tls(dir: &Path, args: &[&str]) {
+fn run_tls_command(dir: &Path, args: &[&str]) {
     let dir = dir.to_str().expect("a path in UTF-8");
     Command::new("", &[&["tls"], args, &["--dir", dir]].concat())
         .run()
@@ -33,8 +33,8 @@ impl Secured {
     fn start_with(more: &[&str]) -> Self {
         let mut cluster = Cluster::prepare(3, more);
         let dir = cluster.dir().join("tls");
-        tls(&dir, &["init"]);
-        tls(&dir, &["issue", "app", "--client"]);
+        run_tls_command(&dir, &["init"]);
+        run_tls_command(&dir, &["issue", "app", "--client"]);
         // Keep the nodes' trusted CAs in a separate file, which the rotation test extends.
         fs::copy(dir.join("ca.crt"), dir.join("trusted.crt")).expect("a copy");
         let names: Vec<String> = cluster
@@ -43,8 +43,8 @@ impl Secured {
             .map(|node| node.name.clone())
             .collect();
         for (index, name) in names.iter().enumerate() {
-            tls(&dir, &["issue", name]);
-            let flags = [cluster.nodes()[index].flags(), &flags(&dir, name)].concat();
+            run_tls_command(&dir, &["issue", name]);
+            let flags = [cluster.nodes()[index].flags(), &tls_flags(&dir, name)].concat();
             cluster.node(index).set_flags(flags);
             cluster.node(index).start();
         }
@@ -95,7 +95,7 @@ impl Secured {
     }
 }
 
-fn flags(dir: &Path, name: &str) -> Vec<String> {
+fn tls_flags(dir: &Path, name: &str) -> Vec<String> {
     let file = |name: String| dir.join(name).to_str().expect("a path in UTF-8").to_owned();
     let cert = file(format!("{name}.crt"));
     let key = file(format!("{name}.key"));
@@ -160,8 +160,8 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
         .run()
         .fails(4, &["is unreachable"]);
     let others = secured.dir.join("others");
-    tls(&others, &["init"]);
-    tls(&others, &["issue", "app", "--client"]);
+    run_tls_command(&others, &["init"]);
+    run_tls_command(&others, &["issue", "app", "--client"]);
     secured
         .command("ca", Some("others/app"), &ask)
         .run()
@@ -182,9 +182,9 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
         .map(|node| node.peer_addr.clone())
         .collect();
     let join = vec!["--join".to_owned(), seeds.join(",")];
-    tls(&others, &["issue", "n4"]);
+    run_tls_command(&others, &["issue", "n4"]);
     fs::copy(others.join("ca.crt"), others.join("trusted.crt")).expect("a copy");
-    for more in [Vec::new(), flags(&others, "n4")] {
+    for more in [Vec::new(), tls_flags(&others, "n4")] {
         let mut stranger = Node::new("n4", &others);
         stranger.set_flags([join.clone(), more].concat());
         stranger.start();
@@ -194,14 +194,14 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
     }
     // With a client certificate from the cluster's CA, the node fails before it contacts any peer.
     let mut stranger = Node::new("n4", &others);
-    stranger.set_flags([join.clone(), flags(&secured.dir, "app")].concat());
+    stranger.set_flags([join.clone(), tls_flags(&secured.dir, "app")].concat());
     stranger.start_expecting_exit().fails(
         2,
         &["does not identify this node", "quorate://CLUSTER/node/n4"],
     );
-    tls(&secured.dir, &["issue", "n4"]);
+    run_tls_command(&secured.dir, &["issue", "n4"]);
     let mut fourth = Node::new("n4", &others);
-    fourth.set_flags([join, flags(&secured.dir, "n4")].concat());
+    fourth.set_flags([join, tls_flags(&secured.dir, "n4")].concat());
     fourth.start();
     fourth.wait_ready();
     until("the fourth node", s(30), || {
@@ -213,7 +213,7 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
 #[test]
 fn client_certificate_authenticates_the_user_named_in_the_certificate() {
     let secured = Secured::start();
-    tls(&secured.dir, &["issue", "other", "--client"]);
+    run_tls_command(&secured.dir, &["issue", "other", "--client"]);
     let token = secured.dir.join("ada.token");
     let to = token.to_str().expect("a path in UTF-8");
     secured
@@ -256,7 +256,7 @@ fn request_forwarded_by_a_follower_runs_as_the_client_certificates_user() {
         "--advertise-client-addr",
         &format!("127.0.0.1:{}", ports::free()),
     ]);
-    tls(&secured.dir, &["issue", "other", "--client"]);
+    run_tls_command(&secured.dir, &["issue", "other", "--client"]);
     let follower = secured.follower();
     let endpoint = format!("https://{}", follower.client_addr);
     let run = |own, line: &str| {
@@ -395,14 +395,14 @@ fn certificate_rotation_fails_no_requests() {
     ];
     let load = secured.command("ca", Some("app"), &bench).start();
     let next = secured.dir.join("next");
-    tls(&next, &["init"]);
-    tls(&next, &["issue", "app", "--client"]);
+    run_tls_command(&next, &["init"]);
+    run_tls_command(&next, &["issue", "app", "--client"]);
     let both = ["ca.crt", "next/ca.crt"]
         .map(|name| fs::read(secured.dir.join(name)).expect("a certificate"));
     fs::write(secured.dir.join("trusted.crt"), both.concat()).expect("written");
     std::thread::sleep(Duration::from_millis(1500));
     for name in ["n1", "n2", "n3"] {
-        tls(&next, &["issue", name]);
+        run_tls_command(&next, &["issue", name]);
         for kind in ["key", "crt"] {
             let file = format!("{name}.{kind}");
             fs::rename(next.join(&file), secured.dir.join(&file)).expect("replaced");

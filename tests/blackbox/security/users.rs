@@ -97,7 +97,7 @@ fn code_of_commit(answer: Bytes) -> Code {
 }
 
 /// Creates an administrator, and returns its client and token.
-async fn admin(cluster: &Cluster) -> (Client, String) {
+async fn create_admin(cluster: &Cluster) -> (Client, String) {
     let users = cluster.client(s(30)).users();
     let token = users.new_token("ada");
     let first = Some(("t".to_owned(), token.clone()));
@@ -111,7 +111,7 @@ async fn admin(cluster: &Cluster) -> (Client, String) {
     (with_token(cluster, &token), token)
 }
 
-async fn token(
+async fn create_token(
     users: &quorate_client::Users,
     user: &str,
     name: &str,
@@ -156,7 +156,7 @@ fn every_rpc_enforces_permissions() {
     let cluster = Cluster::start(1, &[]);
     let endpoint = cluster.endpoints();
     let wrong = runtime().block_on(async {
-        let (ada, admin) = admin(&cluster).await;
+        let (ada, admin) = create_admin(&cluster).await;
         let users = ada.users();
         users
             .create(
@@ -168,9 +168,9 @@ fn every_rpc_enforces_permissions() {
             )
             .await
             .expect("ben");
-        let ben = token(&users, "ben", "t", None).await;
-        let expired = token(&users, "ada", "over", Some(Duration::from_millis(1))).await;
-        let revoked = token(&users, "ada", "revoked", None).await;
+        let ben = create_token(&users, "ben", "t", None).await;
+        let expired = create_token(&users, "ada", "over", Some(Duration::from_millis(1))).await;
+        let revoked = create_token(&users, "ada", "revoked", None).await;
         users
             .revoke_token("ada", "revoked")
             .await
@@ -217,7 +217,7 @@ fn revoking_a_token_closes_its_streams() {
     let mut cluster = Cluster::start(3, &[]);
     let runtime = runtime();
     let (ada, tokens) = runtime.block_on(async {
-        let (ada, _) = admin(&cluster).await;
+        let (ada, _) = create_admin(&cluster).await;
         ada.queues()
             .create("q", quorate_client::QueueSettings::default())
             .await
@@ -229,8 +229,8 @@ fn revoking_a_token_closes_its_streams() {
             ..NewUser::default()
         };
         users.create("ben", ben).await.expect("ben");
-        let first = token(&users, "ben", "first", None).await;
-        let second = token(&users, "ben", "second", None).await;
+        let first = create_token(&users, "ben", "first", None).await;
+        let second = create_token(&users, "ben", "second", None).await;
         (ada, [first, second])
     });
     let token_file = |name: &str, token: &str| write(cluster.dir(), name, token);
@@ -479,10 +479,10 @@ fn saved_cli_context_supplies_the_endpoint_and_credentials() {
 fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let mut cluster = Cluster::start(3, &[]);
     let (lasting, expiring) = runtime().block_on(async {
-        let (ada, lasting) = admin(&cluster).await;
+        let (ada, lasting) = create_admin(&cluster).await;
         (
             lasting,
-            token(&ada.users(), "ada", "short", Some(s(6))).await,
+            create_token(&ada.users(), "ada", "short", Some(s(6))).await,
         )
     });
     let over = Instant::now() + s(6);

@@ -62,7 +62,7 @@ impl Shape {
             let inner = kind
                 .name
                 .rsplit_once('@')
-                .and_then(|(_, name)| nested(name.trim_end_matches("|null")));
+                .and_then(|(_, name)| nested_shape(name.trim_end_matches("|null")));
             let mut lines = inner.map_or_else(Vec::new, |inner| Shape::read(&inner).lines(&path));
             lines.extend((!kind.optional).then(|| format!("{path} always")));
             lines.push(format!("{path} {}", kind.name));
@@ -123,7 +123,7 @@ fn has_type(value: &Value, kind: &str) -> bool {
         other => {
             let shape = other
                 .strip_prefix('@')
-                .and_then(nested)
+                .and_then(nested_shape)
                 .expect("a known type");
             Shape::read(&shape).problems(value).is_empty()
         }
@@ -131,7 +131,7 @@ fn has_type(value: &Value, kind: &str) -> bool {
 }
 
 /// The nested shape that `@name` refers to.
-fn nested(name: &str) -> Option<String> {
+fn nested_shape(name: &str) -> Option<String> {
     let shape = match name {
         "forward" => FORWARD,
         "entry" => super::workflows::ENTRY,

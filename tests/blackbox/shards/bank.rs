@@ -48,7 +48,7 @@ struct Account {
 
 /// The worker's handler. The acknowledgement, the new balance and the credit are one log entry. The
 /// cluster then relays the credit to the other account's partition exactly once.
-async fn post(job: Job<Posting>) -> Result<Transaction, Error> {
+async fn apply_posting(job: Job<Posting>) -> Result<Transaction, Error> {
     let local = job.local();
     let (Posting::Debit(Transfer { from: name, .. }) | Posting::Credit(Transfer { to: name, .. })) =
         &job.value;
@@ -223,7 +223,7 @@ fn leader_of(cluster: &Cluster, shard: usize) -> usize {
     })
 }
 
-fn bank(plan: Plan) {
+fn run_bank_scenario(plan: Plan) {
     let began = std::time::Instant::now();
     let log = |what: &str| println!("{:?}: {what}", began.elapsed());
     let mut cluster = start(0, &[]);
@@ -249,7 +249,7 @@ fn bank(plan: Plan) {
             .queue::<Posting>(QUEUE)
             .worker()
             .concurrency(plan.accounts as usize)
-            .start(post)
+            .start(apply_posting)
     };
 
     let worker = work(&client);
@@ -319,7 +319,7 @@ fn bank(plan: Plan) {
 
 #[test]
 fn cross_partition_bank_transfers_preserve_the_total_balance_and_their_order() {
-    bank(Plan {
+    run_bank_scenario(Plan {
         accounts: 200,
         transfers: 1_000,
     });
@@ -328,7 +328,7 @@ fn cross_partition_bank_transfers_preserve_the_total_balance_and_their_order() {
 #[test]
 #[ignore = "full tier: 100,000 transfers"]
 fn many_cross_partition_bank_transfers_preserve_the_total_balance_and_their_order() {
-    bank(Plan {
+    run_bank_scenario(Plan {
         accounts: 1_000,
         transfers: 100_000,
     });

@@ -11,11 +11,11 @@ use crate::harness::{Cluster, runtime, s};
 
 const FIRST_SHARD: &str = "now has a data shard";
 
-fn rows(cluster: &Cluster, line: &str) -> Vec<Value> {
+fn json_rows(cluster: &Cluster, line: &str) -> Vec<Value> {
     run(cluster, &format!("{line} -o json")).ok().lines()
 }
 
-fn row(cluster: &Cluster, line: &str) -> Value {
+fn json_row(cluster: &Cluster, line: &str) -> Value {
     run(cluster, &format!("{line} -o json")).ok().json()
 }
 
@@ -64,7 +64,7 @@ fn cluster_with_messages() -> Cluster {
 fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
     let cluster = cluster_with_messages();
     for line in ["peek q", "read q", "read q --follow --count 6"] {
-        let mut partitions = column(&rows(&cluster, line), "partition");
+        let mut partitions = column(&json_rows(&cluster, line), "partition");
         partitions.sort_unstable();
         assert_eq!(partitions, [0, 0, 1, 1, 2, 2], "{line}");
     }
@@ -79,20 +79,26 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
             .contains("only the first 4")
     );
     assert_eq!(
-        row(&cluster, "peek q --from 2 --partition 1")["body"],
+        json_row(&cluster, "peek q --from 2 --partition 1")["body"],
         "m12"
     );
-    assert_eq!(row(&cluster, "message status q m21")["partition"], 2);
-    assert_eq!(rows(&cluster, "trace q 1 --partition 2")[0]["partition"], 2);
-    assert_eq!(column(&rows(&cluster, "explain q"), "partition"), [0, 1, 2]);
+    assert_eq!(json_row(&cluster, "message status q m21")["partition"], 2);
+    assert_eq!(
+        json_rows(&cluster, "trace q 1 --partition 2")[0]["partition"],
+        2
+    );
+    assert_eq!(
+        column(&json_rows(&cluster, "explain q"), "partition"),
+        [0, 1, 2]
+    );
 
     assert_eq!(
         stdout_of(&cluster, "receive q --partition 1 --count 1"),
         "1:1\t\tm11\n"
     );
-    let shown = row(&cluster, "queue show q");
-    let sub = row(&cluster, "sub show q default");
-    for stat in [&row(&cluster, "stat q"), &shown["stat"], &sub["stat"]] {
+    let shown = json_row(&cluster, "queue show q");
+    let sub = json_row(&cluster, "sub show q default");
+    for stat in [&json_row(&cluster, "stat q"), &shown["stat"], &sub["stat"]] {
         let lengths = column(
             stat["by_partition"].as_array().expect("a breakdown"),
             "length",
@@ -102,7 +108,7 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
     assert_eq!(
         (
             &shown["partitions"],
-            &row(&cluster, "stat q --partition 1")["length"]
+            &json_row(&cluster, "stat q --partition 1")["length"]
         ),
         (&json!(3), &json!(1))
     );
@@ -126,11 +132,11 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
     )
     .ok();
     assert!(
-        rows(&cluster, "peek plain")
+        json_rows(&cluster, "peek plain")
             .iter()
             .all(|message| message.get("partition").is_none())
     );
-    let received = rows(&cluster, "receive q --count 5");
+    let received = json_rows(&cluster, "receive q --count 5");
     assert_eq!(BTreeSet::from_iter(column(&received, "partition")).len(), 3);
 }
 
@@ -168,38 +174,41 @@ fn commands_that_take_a_position_require_the_partition_flag_on_a_partitioned_que
 fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
     let cluster = cluster_with_messages();
     assert_eq!(
-        row(&cluster, "copy q plain --partition 2 --to 1")["copied"],
+        json_row(&cluster, "copy q plain --partition 2 --to 1")["copied"],
         1
     );
     assert_eq!(stdout_of(&cluster, "copy q plain"), "5 messages copied\n");
-    assert_eq!(row(&cluster, "copy q plain")["copied"], 0);
+    assert_eq!(json_row(&cluster, "copy q plain")["copied"], 0);
 
     run(&cluster, "receive q --count 6 --park").ok();
     assert_eq!(
-        column(&rows(&cluster, "parked list q"), "partition"),
+        column(&json_rows(&cluster, "parked list q"), "partition"),
         [0, 0, 1, 1, 2, 2]
     );
     assert_eq!(
-        row(
+        json_row(
             &cluster,
             "parked discard q --where position=1 --partition 1"
         )["messages"],
         1
     );
     assert_eq!(
-        row(
+        json_row(
             &cluster,
             "parked move q plain --where position=2 --partition 2 --body new"
         )["messages"],
         1
     );
-    assert_eq!(row(&cluster, "parked redrive q --dry-run")["messages"], 4);
-    assert_eq!(row(&cluster, "parked redrive q")["messages"], 4);
+    assert_eq!(
+        json_row(&cluster, "parked redrive q --dry-run")["messages"],
+        4
+    );
+    assert_eq!(json_row(&cluster, "parked redrive q")["messages"], 4);
     run(&cluster, "receive q --count 4 --park").ok();
-    assert_eq!(row(&cluster, "parked move q plain")["messages"], 4);
+    assert_eq!(json_row(&cluster, "parked move q plain")["messages"], 4);
 
     let partition = partition_of(b"anna", 3);
-    let stored = row(&cluster, "publish q later --key anna --id late --delay 1h");
+    let stored = json_row(&cluster, "publish q later --key anna --id late --delay 1h");
     assert_eq!(
         (&stored["partition"], &stored["first_position"]),
         (&json!(partition), &json!(3))
@@ -222,7 +231,7 @@ fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
     assert_eq!(stdout_of(&cluster, &publish), "30 messages stored\n");
     assert_eq!(
         column(
-            &rows(&cluster, "sub seek q default --to latest"),
+            &json_rows(&cluster, "sub seek q default --to latest"),
             "partition"
         ),
         [0, 1, 2]
@@ -266,7 +275,10 @@ fn each_partition_has_its_own_key_value_store() {
     let held = crate::harness::until("a delivery", s(60), || {
         serde_json::from_str::<Value>(holder.output().lines().next()?).ok()
     });
-    assert_eq!(column(&rows(&cluster, "consumers q"), "partition"), [2]);
+    assert_eq!(
+        column(&json_rows(&cluster, "consumers q"), "partition"),
+        [2]
+    );
     let ack = format!(
         "transact --ack q/default@2:{}:{}",
         held["position"], held["token"]
@@ -287,14 +299,17 @@ fn each_partition_has_its_own_key_value_store() {
     );
     let local = run(&cluster, "kv get a --partition 2").ok();
     assert_eq!((&*local.stdout, &*local.stderr), ("two\n", ""));
-    assert_eq!(column(&rows(&cluster, "kv list a"), "partition"), [0, 2]);
     assert_eq!(
-        row(&cluster, "kv delete a --prefix --partition 2")["deleted"],
+        column(&json_rows(&cluster, "kv list a"), "partition"),
+        [0, 2]
+    );
+    assert_eq!(
+        json_row(&cluster, "kv delete a --prefix --partition 2")["deleted"],
         1
     );
-    assert_eq!(row(&cluster, "kv list a")["value"], "zero");
+    assert_eq!(json_row(&cluster, "kv list a")["value"], "zero");
     run(&cluster, "kv put a one --partition 1").ok();
-    assert_eq!(row(&cluster, "kv delete a --prefix")["deleted"], 2);
+    assert_eq!(json_row(&cluster, "kv delete a --prefix")["deleted"], 2);
 }
 
 #[test]
@@ -307,7 +322,7 @@ fn new_partitions_name_the_message_that_they_wait_for_until_they_are_released() 
     assert!(updated.stderr.contains("position 1") && updated.stderr.contains("--release"));
     run(&cluster, "publish q new --partition 1").ok();
     let kinds = |cluster: &Cluster| {
-        let found = rows(cluster, "explain q --partition 1");
+        let found = json_rows(cluster, "explain q --partition 1");
         Vec::from_iter(found.into_iter().map(|mut it| it["kind"].take()))
     };
     assert!(kinds(&cluster).contains(&json!("partitioning")));
@@ -328,7 +343,7 @@ fn adding_partitions_requires_the_remap_keys_flag() {
         "queue update q --partitions 2 --remap-keys --ttl 1h",
     )
     .fails(1, &["cannot be lowered"]);
-    assert_eq!(row(&cluster, "queue show q")["ttl_ms"], 0);
+    assert_eq!(json_row(&cluster, "queue show q")["ttl_ms"], 0);
     run(&cluster, "queue create q --partitions 2 --trace 1MiB")
         .fails(1, &["partitions=3 (you asked for 2)"]);
     let again = "queue create q --trace 1MiB";
@@ -340,8 +355,8 @@ fn adding_partitions_requires_the_remap_keys_flag() {
     run(&cluster, "sub create q slow --max-concurrency 1").fails(2, &["--max-concurrency"]);
     assert_eq!(
         (
-            rows(&cluster, "queue list").len(),
-            rows(&cluster, "sub list q").len()
+            json_rows(&cluster, "queue list").len(),
+            json_rows(&cluster, "sub list q").len()
         ),
         (2, 1)
     );
@@ -360,12 +375,12 @@ fn adding_partitions_requires_the_remap_keys_flag() {
         ""
     );
     assert_eq!(
-        row(&cluster, "namespace show default")["partition_shards"],
+        json_row(&cluster, "namespace show default")["partition_shards"],
         json!([0, 0, 0, 0])
     );
     assert_eq!(
         (
-            &row(&cluster, "queue show q")["partitions"],
+            &json_row(&cluster, "queue show q")["partitions"],
             cluster.stat("q", "length")
         ),
         (&json!(4), 6)
@@ -469,12 +484,13 @@ fn export_and_import_preserve_partition_counts_and_shard_placement() {
         (stdout_of(&new, "export"), &*stdout_of(&new, &import)),
         (exported, "0 changes made\n")
     );
-    let placed = |name| row(&new, &format!("namespace show {name}"))["partition_shards"].clone();
+    let placed =
+        |name| json_row(&new, &format!("namespace show {name}"))["partition_shards"].clone();
     assert_eq!(
         (placed("default"), placed("shop")),
         (json!([0, 1, 0, 1]), json!([2, 3, 2]))
     );
-    let shown = row(&new, "queue show q --namespace shop");
+    let shown = json_row(&new, "queue show q --namespace shop");
     assert_eq!(
         (&shown["partitions"], &shown["options"]["labels"]),
         (&json!(2), &json!({ "a": "b" }))
@@ -504,11 +520,11 @@ fn an_unavailable_partition_is_reported_and_not_counted_as_empty() {
         );
     }
     assert_eq!(
-        row(&cluster, "stat q --partition 0 --timeout 2s")["length"],
+        json_row(&cluster, "stat q --partition 0 --timeout 2s")["length"],
         1
     );
     for verb in ["queue list", "queue show q"] {
-        let queue = row(&cluster, &format!("{verb} --timeout 2s"));
+        let queue = json_row(&cluster, &format!("{verb} --timeout 2s"));
         assert_eq!(
             (queue.get("stat"), &queue["unavailable_partitions"]),
             (None, &json!([1])),
@@ -542,7 +558,7 @@ fn bench_commands_pass_verification_on_partitioned_queues_and_leave_no_data_behi
         "transact",
         "transact --keys 50 --kv-keys 64",
     ] {
-        let report = row(&cluster, &format!("bench {work} {shape}"));
+        let report = json_row(&cluster, &format!("bench {work} {shape}"));
         assert_eq!(
             (&report["verified"], &report["errors"]),
             (&json!(true), &json!(0)),
@@ -550,10 +566,12 @@ fn bench_commands_pass_verification_on_partitioned_queues_and_leave_no_data_behi
         );
     }
     assert_eq!(
-        row(&cluster, "namespace show default")["partition_shards"],
+        json_row(&cluster, "namespace show default")["partition_shards"],
         json!([0, 0, 0])
     );
-    assert!(rows(&cluster, "queue list").is_empty() && rows(&cluster, "kv list").is_empty());
+    assert!(
+        json_rows(&cluster, "queue list").is_empty() && json_rows(&cluster, "kv list").is_empty()
+    );
 }
 
 #[test]
@@ -561,14 +579,14 @@ fn offline_inspect_command_reads_one_partition_at_a_time() {
     let mut cluster = cluster_with_messages();
     cluster.node(0).stop();
     let inspect = format!("inspect {}", cluster.nodes()[0].data_dir.display());
-    let subscriptions = row(&cluster, &inspect)["subscriptions"]
+    let subscriptions = json_row(&cluster, &inspect)["subscriptions"]
         .as_array()
         .expect("a list")
         .clone();
     assert_eq!(column(&subscriptions[1..], "partition"), [0, 1, 2]);
     run(&cluster, &format!("{inspect} --queue q")).fails(1, &["give --partition, from 0 to 2"]);
     assert_eq!(
-        rows(&cluster, &format!("{inspect} --queue q --partition 1"))[0]["body"],
+        json_rows(&cluster, &format!("{inspect} --queue q --partition 1"))[0]["body"],
         "m11"
     );
 }
@@ -594,13 +612,13 @@ fn offline_inspect_command_prints_what_a_data_shard_has_in_transit() {
         "inspect {} --shard 1",
         cluster.nodes()[0].data_dir.display()
     );
-    assert_eq!(row(&cluster, &inspect)["in_transit"], 2);
-    let waiting = rows(&cluster, &format!("{inspect} --in-transit --queue q"));
+    assert_eq!(json_row(&cluster, &inspect)["in_transit"], 2);
+    let waiting = json_rows(&cluster, &format!("{inspect} --in-transit --queue q"));
     assert_eq!(
         Vec::from_iter(waiting.iter().map(|row| &row["body"])),
         ["first", "second"]
     );
-    assert!(rows(&cluster, &format!("{inspect} --in-transit --queue other")).is_empty());
+    assert!(json_rows(&cluster, &format!("{inspect} --in-transit --queue other")).is_empty());
     run(&cluster, &format!("{inspect} --queue q"))
         .fails(1, &["holds partition 1 of", "give --partition"]);
 

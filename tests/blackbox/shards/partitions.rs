@@ -612,7 +612,7 @@ fn namespace_is_updated_listed_and_deleted_with_all_its_partitions() {
 #[test]
 fn partitioned_queue_rejects_settings_that_cannot_be_enforced_across_partitions() {
     #[track_caller]
-    fn invalid<T: Debug>(result: Result<T, Error>, phrase: &str) {
+    fn assert_invalid<T: Debug>(result: Result<T, Error>, phrase: &str) {
         assert_refused(result, &Reason::Invalid, phrase);
     }
     on_one_node(async |_, client| {
@@ -626,28 +626,28 @@ fn partitioned_queue_rejects_settings_that_cannot_be_enforced_across_partitions(
         };
         create(&client, 3, NewQueue::default()).await;
 
-        invalid(
+        assert_invalid(
             queues
                 .create_partitioned("t", 2, 0, total.clone(), QueueSettings::default())
                 .await,
             "total",
         );
-        invalid(
+        assert_invalid(
             subscriptions.create("t", &total, Start::Latest).await,
             "total",
         );
-        invalid(
+        assert_invalid(
             subscriptions.create("p", &plain, Start::Position(1)).await,
             "position",
         );
         let none = SubscriptionOptions::default();
         for limit in [none.clone().rate(5, s(1)), none.max_concurrency(5)] {
-            invalid(
+            assert_invalid(
                 subscriptions.set_options("default", &limit).await,
                 "partition",
             );
         }
-        invalid(
+        assert_invalid(
             client
                 .queue::<u32>("q")
                 .consumer()
@@ -659,17 +659,17 @@ fn partitioned_queue_rejects_settings_that_cannot_be_enforced_across_partitions(
         );
         let mut expiring = QueueOptions::default();
         expiring.expires = Some(s(600));
-        invalid(
+        assert_invalid(
             topology.replace_options("q", expiring.clone()).await,
             "partition",
         );
-        invalid(topology.remove_queue("q", true, false).await, "partition");
-        invalid(topology.remove_queue("q", false, true).await, "partition");
-        invalid(client.partition(1).queues().delete("q").await, "partition");
-        invalid(publish(client.clone(), 3, 0).await, "partition");
+        assert_invalid(topology.remove_queue("q", true, false).await, "partition");
+        assert_invalid(topology.remove_queue("q", false, true).await, "partition");
+        assert_invalid(client.partition(1).queues().delete("q").await, "partition");
+        assert_invalid(publish(client.clone(), 3, 0).await, "partition");
 
-        invalid(queues.repartition("q", 2, 0, true).await, "partition");
-        invalid(queues.repartition("q", 4, 0, false).await, "remap");
+        assert_invalid(queues.repartition("q", 2, 0, true).await, "partition");
+        assert_invalid(queues.repartition("q", 4, 0, false).await, "remap");
         let retain = Retain {
             latest_per_key: true,
             ..Retain::default()
@@ -682,14 +682,14 @@ fn partitioned_queue_rejects_settings_that_cannot_be_enforced_across_partitions(
             .create_partitioned("latest", 2, 0, plain, compacted)
             .await
             .expect("a queue");
-        invalid(queues.repartition("latest", 3, 0, true).await, "latest");
+        assert_invalid(queues.repartition("latest", 3, 0, true).await, "latest");
         queues.create("total", total).await.expect("a queue");
-        invalid(queues.repartition("total", 2, 0, true).await, "total");
+        assert_invalid(queues.repartition("total", 2, 0, true).await, "total");
         topology
             .declare_queue("expiring", NewQueue::default(), expiring)
             .await
             .expect("a queue");
-        invalid(
+        assert_invalid(
             queues.repartition("expiring", 2, 0, true).await,
             "partition",
         );

@@ -9,7 +9,7 @@ use crate::harness::{Cluster, s, until};
 
 /// Starts a cluster in which the queue `mail` is full in partition 1, and does not exist in
 /// partition 3.
-fn with_a_full_partition() -> (Cluster, Curl) {
+fn cluster_with_full_partition() -> (Cluster, Curl) {
     let cluster = Cluster::start(1, &[]);
     run(
         &cluster,
@@ -40,7 +40,7 @@ fn publish_from_partition_3(http: &Curl, queue: &str, partition: u32, body: &str
 
 #[test]
 fn message_for_a_full_partition_delays_no_other_that_passes_through_partition_0() {
-    let (cluster, http) = with_a_full_partition();
+    let (cluster, http) = cluster_with_full_partition();
     assert_eq!(publish_from_partition_3(&http, "mail", 1, "stuck"), 202);
     // Send more messages than one relay batch holds.
     for number in 0..300 {
@@ -62,7 +62,7 @@ fn message_for_a_full_partition_delays_no_other_that_passes_through_partition_0(
 
 #[test]
 fn acknowledged_message_does_not_return_when_its_queue_is_created_again() {
-    let (cluster, http) = with_a_full_partition();
+    let (cluster, http) = cluster_with_full_partition();
     publish_from_partition_3(&http, "mail", 1, "stuck");
     publish_from_partition_3(&http, "mail", 0, "invoice");
     assert_eq!(

@@ -56,7 +56,7 @@ async fn publish_counter(client: Client, acknowledged: Arc<AtomicU64>) -> Result
 }
 
 /// Allocates and returns a new message position, lease token and key version.
-fn next_numbers(cluster: &Cluster) -> [u64; 3] {
+fn next_position_token_and_version(cluster: &Cluster) -> [u64; 3] {
     cluster.quorate(&["publish", "fenced", "m"]).ok();
     let got = cluster.json(&["receive", "fenced", "--count", "1"]);
     [
@@ -98,7 +98,7 @@ fn backup_taken_under_load_restores_a_consistent_state() {
     load.abort();
 
     // The backups predate these numbers, but a restored cluster must not reuse them.
-    let mut given = next_numbers(&cluster);
+    let mut given = next_position_token_and_version(&cluster);
     for (first, file) in [(1, &file), (0, &newer), (0, &file)] {
         cluster.destroy();
         let name = cluster.nodes()[first].name.clone();
@@ -130,7 +130,7 @@ fn backup_taken_under_load_restores_a_consistent_state() {
             (before..reach(0)).contains(&(left.lines().count() as u64)),
             "{before} at least: {left}"
         );
-        let now = next_numbers(&cluster);
+        let now = next_position_token_and_version(&cluster);
         assert!(
             now.iter().zip(given).all(|(now, given)| *now > given),
             "{now:?} after {given:?}"

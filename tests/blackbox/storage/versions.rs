@@ -31,7 +31,7 @@ struct FakeLeader {
 impl FakeLeader {
     /// Kills all nodes but one follower, and leads it in a later term. Also returns the follower's
     /// index.
-    fn of(cluster: &mut Cluster) -> (Self, usize) {
+    fn replace_leader_of(cluster: &mut Cluster) -> (Self, usize) {
         cluster.quorate(&["queue", "create", "q"]).ok();
         cluster.converge();
         let leader = cluster.leader();
@@ -41,12 +41,12 @@ impl FakeLeader {
             cluster.kill(index);
         }
         (
-            Self::to(&cluster.nodes()[follower].peer_addr, &name, 50),
+            Self::connect_to(&cluster.nodes()[follower].peer_addr, &name, 50),
             follower,
         )
     }
 
-    fn to(addr: &str, leader: &str, term: u64) -> Self {
+    fn connect_to(addr: &str, leader: &str, term: u64) -> Self {
         let runtime = runtime();
         let transport: Arc<dyn Transport> = Arc::new(Tcp);
         let (peer, hello) = runtime.block_on(async {
@@ -157,7 +157,7 @@ fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
 #[test]
 fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
     let leader = fake_leader.leader.name.clone();
     let first_term = fake_leader.term;
     let first = format!("the entry at index {}", fake_leader.last.index + 1);
@@ -190,7 +190,7 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
                     .ok()
             });
             let there = hello.is_some_and(|hello| !hello.get_ref().tails.is_empty());
-            there.then(|| FakeLeader::to(&addr, &leader, term))
+            there.then(|| FakeLeader::connect_to(&addr, &leader, term))
         });
         assert_eq!(
             format!("the entry at index {}", fake_leader.last.index + 1),
@@ -204,7 +204,7 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
 #[test]
 fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
     fake_leader
         .send(1, batch(1, vec![Op::Tick(Tick {})]))
         .expect("it is taken");
@@ -233,7 +233,7 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
 #[test]
 fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
     fake_leader
         .send(1, batch(1, vec![Op::Tick(Tick {})]))
         .expect("it is taken");
@@ -264,7 +264,7 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
 #[test]
 fn node_exits_on_an_unsupported_format_version() {
     let mut cluster = Cluster::start(3, &[]);
-    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
     fake_leader.announce_version(1);
     assert!(cluster.node(follower).is_running());
     fake_leader.announce_version(99);
@@ -280,7 +280,7 @@ fn node_exits_on_an_unsupported_format_version() {
     drop(cluster);
 
     let mut cluster = Cluster::start(3, &[]);
-    let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
+    let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
     let _ = fake_leader.send(
         1,
         batch(

@@ -17,7 +17,7 @@ const APIS: [(&str, &str, &[&str]); 4] = [
 ];
 
 /// The discovery response that lists these kinds.
-fn kinds(version: &str, kinds: &[&str]) -> Value {
+fn kinds_discovery_response(version: &str, kinds: &[&str]) -> Value {
     let resource = |kind: &&str| {
         let name = format!("{}s", kind.to_lowercase());
         json!({ "name": name, "kind": kind, "namespaced": true, "verbs": ["get"] })
@@ -26,7 +26,7 @@ fn kinds(version: &str, kinds: &[&str]) -> Value {
     json!({ "kind": "APIResourceList", "groupVersion": version, "resources": resources })
 }
 
-fn groups() -> Value {
+fn groups_discovery_response() -> Value {
     let groups = APIS[1..].iter().map(|(name, version, _)| {
         json!({ "name": name, "versions": [{ "groupVersion": version, "version": "v1" }] })
     });
@@ -34,7 +34,7 @@ fn groups() -> Value {
 }
 
 /// Answers a request like a Kubernetes API server whose stateful set `set` has this `spec`.
-fn answer(mut stream: TcpStream, set: &str, spec: &Value) -> io::Result<()> {
+fn answer_api_request(mut stream: TcpStream, set: &str, spec: &Value) -> io::Result<()> {
     let mut request = String::new();
     let mut lines = BufReader::new(&stream);
     while lines.read_line(&mut request)? > 2 {}
@@ -44,13 +44,13 @@ fn answer(mut stream: TcpStream, set: &str, spec: &Value) -> io::Result<()> {
         path.strip_prefix(root) == Some(version)
     });
     let (status, body) = match (path, listed) {
-        (_, Some((_, version, names))) => (200, kinds(version, names)),
+        (_, Some((_, version, names))) => (200, kinds_discovery_response(version, names)),
         ("/version", _) => (
             200,
             json!({ "major": "1", "minor": "34", "gitVersion": "v1.34.0" }),
         ),
         ("/api", _) => (200, json!({ "kind": "APIVersions", "versions": ["v1"] })),
-        ("/apis", _) => (200, groups()),
+        ("/apis", _) => (200, groups_discovery_response()),
         (path, _)
             if path.strip_prefix("/apis/apps/v1/namespaces/default/statefulsets/") == Some(set) =>
         {
@@ -90,7 +90,11 @@ pub fn try_upgrade(release: &Release, set: &str, spec: &Value) -> Result<Vec<Obj
                 .take_while(|_| !is_done.load(Ordering::SeqCst))
             {
                 // Ignore errors on a connection, because Helm opens more than it uses.
-                scope.spawn(move || stream.and_then(|stream| answer(stream, set, spec)).ok());
+                scope.spawn(move || {
+                    stream
+                        .and_then(|stream| answer_api_request(stream, set, spec))
+                        .ok()
+                });
             }
         });
         let text = release.clone().upgrade().asking(address).text();

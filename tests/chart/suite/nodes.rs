@@ -5,12 +5,12 @@ use std::fs;
 use chart::{Object, Pod, Release, copy_chart, find, only, root};
 use serde_json::Value;
 
-fn nodes(release: &Release) -> Object {
+fn node_stateful_set(release: &Release) -> Object {
     only(&release.objects(), "StatefulSet").clone()
 }
 
 pub fn template(release: &Release) -> Value {
-    nodes(release).at("/spec/template").clone()
+    node_stateful_set(release).at("/spec/template").clone()
 }
 
 /// The settings in the node's configuration file.
@@ -47,7 +47,7 @@ fn server_config_changes_restart_pods_but_scaling_and_service_changes_do_not() {
         );
     }
     let checksum = |release: &Release| {
-        nodes(release)
+        node_stateful_set(release)
             .text("/spec/template/metadata/annotations/checksum~1config")
             .to_owned()
     };
@@ -75,8 +75,8 @@ fn chart_upgrade_does_not_change_immutable_fields() {
     let later = text.replace("\nversion: 0.1.0\n", "\nversion: 9.9.9+build.1\n");
     assert_ne!(text, later);
     fs::write(&file, later).expect("the chart");
-    let old = nodes(&Release::new("rel"));
-    let new = nodes(&Release::new("rel").of(dir.path()));
+    let old = node_stateful_set(&Release::new("rel"));
+    let new = node_stateful_set(&Release::new("rel").of(dir.path()));
     assert_ne!(
         old.at("/metadata/labels"),
         new.at("/metadata/labels"),
@@ -211,7 +211,7 @@ fn disabling_bootstrap_configures_nodes_to_join_an_existing_cluster() {
 fn termination_grace_period_covers_node_shutdown() {
     /// The longest that a node takes to stop after SIGTERM.
     const DRAIN_SECONDS: i64 = 20;
-    let nodes = nodes(&Release::new("rel").set(&["terminationGracePeriodSeconds=30"]));
+    let nodes = node_stateful_set(&Release::new("rel").set(&["terminationGracePeriodSeconds=30"]));
     let (pause, grace) = Pod::of(&nodes, 0).stop_seconds();
     assert!(
         pause > 0 && grace > pause + DRAIN_SECONDS,
@@ -248,7 +248,7 @@ fn rolling_updates_and_evictions_take_down_one_node_at_a_time() {
 #[test]
 fn hard_spread_setting_adds_a_required_pod_anti_affinity_by_hostname() {
     let affinity = |values: &[&str]| {
-        let nodes = nodes(&Release::new("rel").set(values));
+        let nodes = node_stateful_set(&Release::new("rel").set(values));
         nodes.at("/spec/template/spec/affinity").clone()
     };
     assert_eq!(
@@ -273,7 +273,7 @@ fn hard_spread_setting_adds_a_required_pod_anti_affinity_by_hostname() {
 #[test]
 fn image_digest_takes_precedence_over_the_tag() {
     let image = |values: &[&str]| {
-        nodes(&Release::new("rel").set(values))
+        node_stateful_set(&Release::new("rel").set(values))
             .text("/spec/template/spec/containers/0/image")
             .to_owned()
     };

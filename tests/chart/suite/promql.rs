@@ -71,7 +71,7 @@ fn dashboards() -> BTreeMap<String, Object> {
 }
 
 /// Parses the metrics table into full metric names and their labels.
-fn metrics() -> BTreeMap<String, Vec<String>> {
+fn documented_metrics() -> BTreeMap<String, Vec<String>> {
     let text = read(TABLE);
     let quoted = |text: &str| -> Vec<String> {
         text.split('"').skip(1).step_by(2).map(Into::into).collect()
@@ -123,7 +123,7 @@ fn metric_names_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn every_referenced_metric_is_documented() {
-    let metrics = metrics();
+    let metrics = documented_metrics();
     let page = read(RELAY_METRICS);
     let section = page.split("\n## ").find(|part| part.starts_with("Metrics"));
     let mut of_relays = metric_names_in(section.expect("the metrics of relays"));
@@ -235,7 +235,7 @@ fn dashboards_are_portable_across_grafana_instances() {
 }
 
 /// Runs `promtool test rules`.
-fn promtool(tests: &Value) {
+fn run_promtool(tests: &Value) {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("tests.json"); // JSON is valid YAML
     let all =
@@ -251,7 +251,7 @@ fn promtool(tests: &Value) {
 }
 
 /// Converts `n1 metric a=b` to Prometheus's series notation.
-fn series(job: &str, short: &str) -> String {
+fn series_name(job: &str, short: &str) -> String {
     let mut words = short.split_whitespace();
     let node = words.next().expect("a node");
     let metric = words.next().expect("a metric");
@@ -264,7 +264,7 @@ fn series(job: &str, short: &str) -> String {
 }
 
 /// Builds promtool's input series, with their values, for one test case.
-fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
+fn input_series(job: &str, (changes, _): &Case) -> Vec<Value> {
     let mut all = BTreeMap::new();
     for (metric, leader, other) in HEALTHY_SERIES {
         for (node, value) in [("n1", leader), ("n2", other), ("n3", other)]
@@ -291,7 +291,7 @@ fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
         }
     }
     all.iter()
-        .map(|(short, (_, values))| json!({ "series": series(job, short), "values": values }))
+        .map(|(short, (_, values))| json!({ "series": series_name(job, short), "values": values }))
         .collect()
 }
 
@@ -304,7 +304,7 @@ fn each_alert_fires_and_resolves() {
         let job = format!("case {index}");
         let is_long = case.1.iter().any(|(minute, _)| *minute > 80);
         let (series, steps) = &mut tests[usize::from(is_long)];
-        series.extend(input(&job, case));
+        series.extend(input_series(&job, case));
         for (minute, alerts) in [(8, &[][..])].into_iter().chain(case.1.iter().copied()) {
             let sample =
                 |name: &&str| json!({ "labels": format!("{{alertname=\"{name}\"}}"), "value": 1 });
@@ -318,7 +318,7 @@ fn each_alert_fires_and_resolves() {
     let tests = tests.map(
         |(series, steps)| json!({ "interval": "1m", "input_series": series, "promql_expr_test": steps }),
     );
-    promtool(&json!(tests));
+    run_promtool(&json!(tests));
 }
 
 /// On two nodes that report every metric, each query finds something.
@@ -328,7 +328,7 @@ fn every_query_of_a_dashboard_has_a_result() {
     let mut input = vec![json!({
         "series": "ALERTS{alertname=\"QuorateExample\",alertstate=\"firing\",job=\"quorate\"}", "values": "1x10"
     })];
-    for (metric, labels) in metrics() {
+    for (metric, labels) in documented_metrics() {
         for node in ["n1", "n2"] {
             let value = |label: &str| match label {
                 "role" => "voter",
@@ -342,7 +342,7 @@ fn every_query_of_a_dashboard_has_a_result() {
                 .collect();
             let short = format!("{node} {metric} {}", labels.join(" "));
             let grows = metric.ends_with("_total") || metric.ends_with("_bucket");
-            input.push(json!({ "series": series("quorate", &short), "values": if grows { "1+1x10" } else { "1x10" } }));
+            input.push(json!({ "series": series_name("quorate", &short), "values": if grows { "1+1x10" } else { "1x10" } }));
         }
     }
     let mut steps = Vec::new();
@@ -371,5 +371,5 @@ fn every_query_of_a_dashboard_has_a_result() {
             steps.push(json!({ "expr": format!("group({query})"), "eval_time": "9m", "exp_samples": found }));
         }
     }
-    promtool(&json!([{ "interval": "1m", "input_series": input, "promql_expr_test": steps }]));
+    run_promtool(&json!([{ "interval": "1m", "input_series": input, "promql_expr_test": steps }]));
 }

@@ -11,7 +11,7 @@ const BEGIN: &str =
 const END: &str = "<!-- End of the table. -->\n";
 const VALUES_LINES_MAX: usize = 350;
 
-fn file(name: &str) -> String {
+fn read_chart_file(name: &str) -> String {
     fs::read_to_string(root().join("helm/quorate").join(name)).expect(name)
 }
 
@@ -48,7 +48,7 @@ fn documented_values(text: &str) -> Vec<(String, String, String)> {
     found
 }
 
-fn table(text: &str) -> String {
+fn render_values_table(text: &str) -> String {
     let mut table = "\n| value | default | description |\n|---|---|---|\n".to_owned();
     for (path, default, comment) in documented_values(text) {
         writeln!(
@@ -63,12 +63,12 @@ fn table(text: &str) -> String {
 
 #[test]
 fn the_table_of_values_is_up_to_date() {
-    let readme = file("README.md");
+    let readme = read_chart_file("README.md");
     let (before, rest) = readme
         .split_once(BEGIN)
         .expect("the beginning of the table");
     let (found, after) = rest.split_once(END).expect("the end of the table");
-    let wanted = table(&file("values.yaml"));
+    let wanted = render_values_table(&read_chart_file("values.yaml"));
     if std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
         let text = [before, BEGIN, &wanted, END, after].concat();
         fs::write(root().join("helm/quorate/README.md"), text).expect("the page");
@@ -92,14 +92,15 @@ fn collect_leaf_paths(value: &Value, path: &str, found: &mut Vec<String>) {
 
 #[test]
 fn every_value_is_documented_and_in_the_schema() {
-    let text = file("values.yaml");
+    let text = read_chart_file("values.yaml");
     assert!(text.lines().count() <= VALUES_LINES_MAX);
     let values = Object::read_all(&text).expect("values").remove(0);
     let documented: Vec<String> = documented_values(&text)
         .into_iter()
         .map(|(path, ..)| path)
         .collect();
-    let schema = Object(serde_json::from_str(&file("values.schema.json")).expect("JSON"));
+    let schema =
+        Object(serde_json::from_str(&read_chart_file("values.schema.json")).expect("JSON"));
     let mut all = Vec::new();
     collect_leaf_paths(&values.0, "", &mut all);
     assert!(all.len() > 50, "the values are found: {all:?}");
@@ -123,7 +124,7 @@ fn every_value_is_documented_and_in_the_schema() {
 
 #[test]
 fn chart_installs_the_current_app_version() {
-    let chart = Object::read_all(&file("Chart.yaml"))
+    let chart = Object::read_all(&read_chart_file("Chart.yaml"))
         .expect("the chart")
         .remove(0);
     assert_eq!(chart.text("/appVersion"), env!("CARGO_PKG_VERSION"));

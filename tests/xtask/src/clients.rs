@@ -55,7 +55,7 @@ pub fn test() -> bool {
 }
 
 pub fn packages() -> bool {
-    build() && check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
+    build() && check(PYTHON, "package") & check(TYPESCRIPT, "package") & package_client_crates()
 }
 
 pub fn dist(parts: &[&str]) -> bool {
@@ -64,7 +64,7 @@ pub fn dist(parts: &[&str]) -> bool {
 
 /// Packages the client crates in a fresh target directory. Cargo caches packaged crates by version
 /// and target directory, and would otherwise verify against an earlier run's packages.
-fn crates() -> bool {
+fn package_client_crates() -> bool {
     let target = format!(
         "target/package-{}",
         SystemTime::UNIX_EPOCH

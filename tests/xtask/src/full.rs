@@ -14,7 +14,7 @@ type Step = (&'static str, fn() -> bool);
 
 const STEPS: [Step; 17] = [
     ("lints", lint::everything_else),
-    ("benchmarks", benchmarks),
+    ("benchmarks", run_benchmarks),
     ("site", || clients::check("docs", "site")),
     ("product", || run_ignored_tests(PRODUCT)),
     ("conformance", || {
@@ -23,7 +23,7 @@ const STEPS: [Step; 17] = [
     ("amqp", || {
         clients::build() && clients::check(clients::AMQP, "full")
     }),
-    ("kafka", kafka),
+    ("kafka", run_kafka_suites),
     ("chaos", || {
         clients::build() && clients::check(clients::CHAOS, "full")
     }),
@@ -37,8 +37,8 @@ const STEPS: [Step; 17] = [
         clients::build() && clients::check(clients::KUBERNETES, "test")
     }),
     ("packages", clients::packages),
-    ("release", release),
-    ("model", more_model_cases),
+    ("release", run_release_checks),
+    ("model", run_more_model_cases),
     ("simulator", || run_ignored_tests(SIMULATOR)),
     ("seeds", || soak(&fresh_seeds(40))),
     ("fuzzers", || fuzz::run("10")),
@@ -121,7 +121,7 @@ fn run_ignored_tests(manifest: &str) -> bool {
     build(manifest) && run_tests(runner(manifest, "full", only))
 }
 
-fn benchmarks() -> bool {
+fn run_benchmarks() -> bool {
     let check = |name| {
         cargo(
             &format!("check --locked --all-targets --manifest-path bench/{name}/Cargo.toml"),
@@ -132,8 +132,8 @@ fn benchmarks() -> bool {
 }
 
 /// Runs the Kafka suites with an optimised server, because librdkafka's test 174 has a time limit
-/// that an unoptimised one exceeds. `release` reuses this build.
-fn kafka() -> bool {
+/// that an unoptimised one exceeds. `run_release_checks` reuses this build.
+fn run_kafka_suites() -> bool {
     step("optimised server", || {
         cargo("build --locked --package quorate-cli --profile dist", &[])
     }) && clients::check_with("dist", clients::KAFKA, "full")
@@ -141,13 +141,13 @@ fn kafka() -> bool {
 
 /// Runs the release checks with an optimised server. The image's size limit applies only to such a
 /// build, so the ordinary tests cannot check it.
-fn release() -> bool {
+fn run_release_checks() -> bool {
     let server = clients::built("dist").join("quorate");
     let image = || run::run(command("helm/image/test.sh").arg(&server));
     clients::dist(&[]) && clients::check("tests/release", "test") & step("image", image)
 }
 
-fn more_model_cases() -> bool {
+fn run_more_model_cases() -> bool {
     let mut tests = runner(PRODUCT, "full", "--test model");
     tests.env("QUORATE_CASES", "1000");
     run_tests(tests)

@@ -35,14 +35,14 @@ pub fn lint() -> bool {
             || step("Clippy", clippy),
             || {
                 step("ShellCheck", || run(&mut command("tests/shellcheck.sh")))
-                    & step("console", console)
+                    & step("console", check_console)
                     & crate::clients::lint()
             },
         )
 }
 
 /// Lints and type-checks the console, and compares its committed bundle with a fresh build.
-fn console() -> bool {
+fn check_console() -> bool {
     let npm = |args: &str| {
         run(command("npm")
             .args(args.split(' '))

@@ -63,7 +63,7 @@ const NOT_SIMULATED: &[&str] = &[
 
 pub fn tidy() -> bool {
     step("source rules", || {
-        cargo_tests("test --quiet --locked --package xtask")
+        run_cargo_test("test --quiet --locked --package xtask")
     })
 }
 
@@ -89,33 +89,33 @@ pub fn test() -> bool {
     }
     let short = format!("-- {}", SHORT_SIMULATIONS.join(" "));
     tidy()
-        & (build(PRODUCT) && doc_tests() & build_simulator_during(product_tests))
-        & (build(SIMULATOR) && tests("short simulations", SIMULATOR, &short))
+        & (build(PRODUCT) && run_doc_tests() & build_simulator_during(run_product_tests))
+        & (build(SIMULATOR) && run_test_step("short simulations", SIMULATOR, &short))
 }
 
 /// nextest does not run doc tests. They are selected by name, because `--doc` rebuilds the node.
-fn doc_tests() -> bool {
+fn run_doc_tests() -> bool {
     !has_nextest()
         || step("doc tests", || {
-            cargo_tests(&format!("test --quiet {PACKAGES} -- .rs"))
+            run_cargo_test(&format!("test --quiet {PACKAGES} -- .rs"))
         })
 }
 
-fn product_tests() -> bool {
+fn run_product_tests() -> bool {
     let args = format!("{NO_CHART} -- --skip {}", SLOW_MODULES.join(" --skip "));
     let mut has_run = false;
     let passed = skip_or_run("core tests", ABOVE_THE_CORE, || {
         has_run = true;
-        tests("product tests", PRODUCT, &args)
+        run_test_step("product tests", PRODUCT, &args)
     });
     match (has_run, has_nextest()) {
         (true, _) => passed,
-        (false, true) => tests(
+        (false, true) => run_test_step(
             "product tests",
             PRODUCT,
             &format!("-E {GATEWAY_PACKAGES} {args}"),
         ),
-        (false, false) => tests("product tests", PRODUCT, &args),
+        (false, false) => run_test_step("product tests", PRODUCT, &args),
     }
 }
 
@@ -130,7 +130,10 @@ fn build_simulator_during(tests: impl FnOnce() -> bool) -> bool {
         while runs_started() == before && ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout)
         {
         }
-        let args = format!("-n 15 cargo test --quiet --no-run {}", packages(SIMULATOR));
+        let args = format!(
+            "-n 15 cargo test --quiet --no-run {}",
+            package_arguments(SIMULATOR)
+        );
         let _ = command("nice").args(args.split(' ')).output();
         true
     };
@@ -143,7 +146,7 @@ fn build_simulator_during(tests: impl FnOnce() -> bool) -> bool {
 
 /// Runs the Rust tests whose names contain one of `parts`.
 pub fn named(parts: &[&str]) -> bool {
-    let of = |name, manifest| build(manifest) && tests(name, manifest, &parts.join(" "));
+    let of = |name, manifest| build(manifest) && run_test_step(name, manifest, &parts.join(" "));
     let done = of("product tests", PRODUCT) & of("simulator tests", SIMULATOR);
     if done && tests_run() == 0 {
         eprintln!("no test outside the full tier matches {parts:?}");
@@ -156,18 +159,20 @@ pub fn named(parts: &[&str]) -> bool {
 /// simulations run in parallel with them.
 pub fn suites() -> bool {
     let slow = format!("{NO_CHART} -- {}", SLOW_MODULES.join(" "));
-    let processes = || tests("slow product tests", PRODUCT, &slow) & clients::test();
+    let processes = || run_test_step("slow product tests", PRODUCT, &slow) & clients::test();
     let others = format!("-- --skip {}", SHORT_SIMULATIONS.join(" --skip "));
     let simulations = || {
         let name = "simulator tests";
-        skip_or_run(name, NOT_SIMULATED, || tests(name, SIMULATOR, &others))
+        skip_or_run(name, NOT_SIMULATED, || {
+            run_test_step(name, SIMULATOR, &others)
+        })
     };
     build(PRODUCT)
         && clients::build()
         && build(SIMULATOR)
         && step("CI cache", || {
-            cargo_tests("test --quiet --locked --package xtask -- --ignored")
-        }) & tests("chart", PRODUCT, "--test chart")
+            run_cargo_test("test --quiet --locked --package xtask -- --ignored")
+        }) & run_test_step("chart", PRODUCT, "--test chart")
             & both(processes, simulations)
 }
 
@@ -182,17 +187,17 @@ pub fn soak(seeds: &str) -> bool {
     sim(&["sweep", "--seeds", seeds, "--seconds", "30"])
 }
 
-fn tests(name: &str, manifest: &str, args: &str) -> bool {
+fn run_test_step(name: &str, manifest: &str, args: &str) -> bool {
     step(name, || run_tests(runner(manifest, "default", args)))
 }
 
-fn cargo_tests(args: &str) -> bool {
+fn run_cargo_test(args: &str) -> bool {
     let mut cargo = command("cargo");
     cargo.args(args.split(' '));
     run_tests(cargo)
 }
 
-fn packages(manifest: &str) -> String {
+fn package_arguments(manifest: &str) -> String {
     format!(
         "{} --manifest-path {manifest}",
         if manifest == PRODUCT {
@@ -211,7 +216,10 @@ pub fn build(manifest: &str) -> bool {
         "build the simulator"
     };
     step(name, || {
-        cargo(&format!("test --no-run {}", packages(manifest)), &[])
+        cargo(
+            &format!("test --no-run {}", package_arguments(manifest)),
+            &[],
+        )
     })
 }
 
@@ -234,6 +242,6 @@ pub fn runner(manifest: &str, profile: &str, args: &str) -> Command {
         if manifest == SIMULATOR { "15" } else { "0" },
         "cargo",
     ]);
-    cargo.args(format!("{runner} {} {args}", packages(manifest)).split_whitespace());
+    cargo.args(format!("{runner} {} {args}", package_arguments(manifest)).split_whitespace());
     cargo
 }

@@ -47,7 +47,7 @@ async fn publish(client: &Client, message: Message<u32>) {
 
 /// Starts a worker whose handlers never return and hand their jobs off, as if to a thread that
 /// cannot be cancelled.
-fn start_handing_off(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) {
+fn start_job_forwarding_worker(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) {
     let (sender, jobs) = mpsc::channel(8);
     let handler = move |job: Job<u32>| {
         sender.try_send(job).unwrap();
@@ -64,7 +64,7 @@ async fn next(jobs: &mut mpsc::Receiver<Job<u32>>) -> Job<u32> {
 async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
     for (partitions, is_cancelled) in [(0, true), (0, false), (3, true), (3, false)] {
         let (cluster, client) = start(partitions).await;
-        let (_worker, mut jobs) = start_handing_off(client.queue("q").worker());
+        let (_worker, mut jobs) = start_job_forwarding_worker(client.queue("q").worker());
         let message = Message::new(1).id("order");
         publish(
             &client,
@@ -111,7 +111,7 @@ async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
 #[tokio::test]
 async fn handler_may_commit_after_it_has_acknowledged_its_own_message() {
     let (_cluster, client) = start(0).await;
-    let (_worker, mut jobs) = start_handing_off(client.queue("q").worker());
+    let (_worker, mut jobs) = start_job_forwarding_worker(client.queue("q").worker());
     publish(&client, Message::new(1)).await;
     let job = next(&mut jobs).await;
     job.transaction().ack(&job).commit().await.unwrap();
@@ -127,7 +127,8 @@ async fn cancelled_handler_holds_its_key_until_it_ends_or_the_grace_period_does(
         } else {
             Duration::from_millis(100)
         };
-        let (_worker, mut jobs) = start_handing_off(client.queue("q").worker().grace(grace));
+        let (_worker, mut jobs) =
+            start_job_forwarding_worker(client.queue("q").worker().grace(grace));
         publish(&client, Message::new(1).key("anna").id("charge")).await;
         let charge = next(&mut jobs).await;
         client.queue::<u32>("q").cancel("charge").await.unwrap();

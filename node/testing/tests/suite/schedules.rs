@@ -25,7 +25,7 @@ async fn await_next_run_after(client: &Client, name: &str, time: SystemTime) -> 
     panic!("{name} does not go on");
 }
 
-async fn published(client: &Client, queue: &str) -> u64 {
+async fn published_count(client: &Client, queue: &str) -> u64 {
     client.queues().stat(queue, "default").await.unwrap().length
 }
 
@@ -72,12 +72,12 @@ async fn nightly_schedule_fires_daily_also_when_the_clock_advances_by_days() {
         await_next_run_after(&client, "fresh", next).await;
         assert_eq!(now.last, Some(next));
         next = now.next.unwrap();
-        assert_eq!(published(&client, "all").await, u64::from(nights));
-        assert_eq!(published(&client, "fresh").await, u64::from(nights));
+        assert_eq!(published_count(&client, "all").await, u64::from(nights));
+        assert_eq!(published_count(&client, "fresh").await, u64::from(nights));
     }
     cluster.advance(5 * DAY + Duration::from_secs(7200)).await;
-    assert_eq!(published(&client, "all").await, 8);
-    assert_eq!(published(&client, "fresh").await, 8);
+    assert_eq!(published_count(&client, "all").await, 8);
+    assert_eq!(published_count(&client, "fresh").await, 8);
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn schedule_that_could_not_publish_catches_up_once_unless_it_skips_missed_
             .await
             .unwrap();
         await_next_run_after(&client, name, cluster.now()).await;
-        assert_eq!(published(&client, name).await, runs);
+        assert_eq!(published_count(&client, name).await, runs);
     }
 }
 
@@ -127,7 +127,7 @@ async fn scheduled_message_is_published_once_its_queue_exists() {
         .await
         .unwrap();
     await_next_run_after(&client, "early", SystemTime::now() + DAY).await;
-    assert_eq!(published(&client, "later").await, 1);
+    assert_eq!(published_count(&client, "later").await, 1);
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn schedule_fires_once_per_due_time_across_leader_changes() {
             .await;
         await_next_run_after(&client, "report", next).await;
         client.cluster().transfer_leader(None).await.unwrap();
-        assert_eq!(published(&client, "q").await, years);
+        assert_eq!(published_count(&client, "q").await, years);
     }
     schedules.delete("report").await.unwrap();
     client
@@ -169,5 +169,5 @@ async fn schedule_fires_once_per_due_time_across_leader_changes() {
         .unwrap();
     cluster.advance(366 * DAY).await;
     await_next_run_after(&client, "witness", other.next.unwrap()).await;
-    assert_eq!(published(&client, "q").await, 3);
+    assert_eq!(published_count(&client, "q").await, 3);
 }

@@ -622,7 +622,7 @@ async fn a_signal_that_nobody_can_receive_does_not_prevent_an_undo() -> Result<(
 }
 
 /// A workflow that collects two signal values, and skips those that do not decode as `T`.
-fn collector<T>(client: &Client) -> Workflow<(), Vec<T>>
+fn signal_collector_workflow<T>(client: &Client) -> Workflow<(), Vec<T>>
 where
     T: serde::de::DeserializeOwned + serde::Serialize + Send + 'static,
 {
@@ -638,15 +638,17 @@ where
 #[tokio::test]
 async fn a_changed_type_does_not_change_which_signals_a_run_has_accepted() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
-    let narrow = collector::<u8>(&cluster.client());
+    let narrow = signal_collector_workflow::<u8>(&cluster.client());
     narrow.start(Message::new(()).id("a")).await?;
     for value in [1000, 1] {
         narrow.signal("a", "e", &value).await?;
     }
     suspend(&narrow).await?;
-    let problems = collector::<String>(&cluster.client()).check().await?;
+    let problems = signal_collector_workflow::<String>(&cluster.client())
+        .check()
+        .await?;
     assert!(format!("{problems:?}").contains("no longer accepts"));
-    let wide = collector::<u64>(&cluster.client());
+    let wide = signal_collector_workflow::<u64>(&cluster.client());
     wide.signal("a", "e", &2000).await?;
     let _worker = wide.worker().start();
     assert_eq!(wide.result("a").await?, [1, 2000]);

@@ -11,7 +11,7 @@ use crate::workflows::Calls;
 
 /// Starts the workflow run `id`, and abandons it in the middle of its first step. `code` runs
 /// before that step.
-async fn interrupt(client: &Client, id: &str, code: fn(&Run)) -> Result<(), Error> {
+async fn abandon_run_in_first_step(client: &Client, id: &str, code: fn(&Run)) -> Result<(), Error> {
     let (begin, mut begun) = watch::channel(false);
     let hang = move |_: u32| {
         begin.send_replace(true);
@@ -27,7 +27,7 @@ async fn interrupt(client: &Client, id: &str, code: fn(&Run)) -> Result<(), Erro
     worker.stop().await.map(drop)
 }
 
-fn returning(client: &Client, code: fn(&Run) -> bool) -> Workflow<(), bool> {
+fn workflow_returning(client: &Client, code: fn(&Run) -> bool) -> Workflow<(), bool> {
     client.workflow("w", move |run: Run, (): ()| async move { Ok(code(&run)) })
 }
 
@@ -35,12 +35,12 @@ fn returning(client: &Client, code: fn(&Run) -> bool) -> Workflow<(), bool> {
 async fn an_interrupted_run_takes_a_patch_only_after_its_deployment() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    let patched = returning(&client, |run| run.patched("fraud"));
+    let patched = workflow_returning(&client, |run| run.patched("fraud"));
     let worker = patched.worker().start();
     assert!(patched.result(patched.start(()).await?.run).await?);
     worker.stop().await?;
     for (id, is_taken) in [("during", false), ("after", true)] {
-        interrupt(&client, id, |_| ()).await?;
+        abandon_run_in_first_step(&client, id, |_| ()).await?;
         let worker = patched.worker().start();
         assert_eq!(cluster.skipping_time(patched.result(id)).await?, is_taken);
         worker.stop().await?;
@@ -68,7 +68,7 @@ async fn a_run_that_was_only_prefetched_before_a_clean_stop_takes_a_patch() -> R
     let worker = worker.grace(Duration::from_millis(100)).start();
     begun.changed().await.expect("the step begins");
     worker.stop().await?;
-    let patched = returning(&client, |run| run.patched("fraud"));
+    let patched = workflow_returning(&client, |run| run.patched("fraud"));
     let _worker = patched.worker().start();
     assert!(!cluster.skipping_time(patched.result("begun")).await?);
     assert!(cluster.skipping_time(patched.result("prefetched")).await?);
@@ -79,9 +79,14 @@ async fn a_run_that_was_only_prefetched_before_a_clean_stop_takes_a_patch() -> R
 async fn a_deprecated_patch_is_true_for_earlier_code_and_optional_for_later() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    interrupt(&client, "a", |run| run.deprecate_patch("fee")).await?;
-    assert!(returning(&client, |_| true).check().await?.is_empty());
-    let patched = returning(&client, |run| run.patched("fee"));
+    abandon_run_in_first_step(&client, "a", |run| run.deprecate_patch("fee")).await?;
+    assert!(
+        workflow_returning(&client, |_| true)
+            .check()
+            .await?
+            .is_empty()
+    );
+    let patched = workflow_returning(&client, |run| run.patched("fee"));
     let _worker = patched.worker().start();
     assert!(cluster.skipping_time(patched.result("a")).await?);
     Ok(())
@@ -91,8 +96,8 @@ async fn a_deprecated_patch_is_true_for_earlier_code_and_optional_for_later() ->
 async fn a_patch_cannot_be_deprecated_while_a_run_is_on_its_old_branch() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    interrupt(&client, "a", |run| assert!(run.patched("later"))).await?;
-    let early = returning(&client, |run| {
+    abandon_run_in_first_step(&client, "a", |run| assert!(run.patched("later"))).await?;
+    let early = workflow_returning(&client, |run| {
         run.deprecate_patch("fee");
         run.patched("later")
     });
@@ -104,7 +109,7 @@ async fn a_patch_cannot_be_deprecated_while_a_run_is_on_its_old_branch() -> Resu
 async fn a_cancel_does_not_begin_an_interrupted_step_without_an_undo() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    interrupt(&client, "a", |_| ()).await?;
+    abandon_run_in_first_step(&client, "a", |_| ()).await?;
     let calls = Calls::default();
     let own = calls.clone();
     let workflow = client.workflow("w", move |run: Run, (): ()| async move {
@@ -121,7 +126,7 @@ async fn a_cancel_does_not_begin_an_interrupted_step_without_an_undo() -> Result
 async fn code_must_ask_about_a_recorded_patch_or_deprecate_it() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    interrupt(&client, "a", |run| assert!(run.patched("fee"))).await?;
+    abandon_run_in_first_step(&client, "a", |run| assert!(run.patched("fee"))).await?;
     type Code = fn(&Run) -> bool;
     let versions: [(Code, usize); 3] = [
         (|_| true, 1),
@@ -136,7 +141,10 @@ async fn code_must_ask_about_a_recorded_patch_or_deprecate_it() -> Result<(), Er
         (|run| !run.patched("newer") && run.patched("fee"), 0),
     ];
     for (code, mismatches) in versions {
-        assert_eq!(returning(&client, code).check().await?.len(), mismatches);
+        assert_eq!(
+            workflow_returning(&client, code).check().await?.len(),
+            mismatches
+        );
     }
     Ok(())
 }

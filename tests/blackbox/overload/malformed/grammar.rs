@@ -160,37 +160,37 @@ impl Grammar {
         let is_number = matches!(&*field.kind, "uint64" | "uint32" | "bool")
             || self.enums.contains(&field.kind);
         if is_number != is_other_kind {
-            varint(field.number << 3, to);
+            write_varint(field.number << 3, to);
             let value = if random.random() {
                 *one_of(NUMBERS, random)
             } else {
                 random.random_range(0..40)
             };
-            return varint(value, to);
+            return write_varint(value, to);
         }
         let value = match &*field.kind {
             "string" if random.random_ratio(1, 100) => vec![b'x'; random.random_range(0..5000)],
             "string" => one_of(TEXTS, random).as_bytes().to_vec(),
             kind if self.messages.contains_key(kind) && random.random_ratio(1, 2000) => {
-                self.nested(field, random)
+                self.deeply_nested_field(field, random)
             }
             kind if self.messages.contains_key(kind) => self.message(kind, depth + 1, random),
             _ => (0..*one_of(&[0, 1, 8, 16, 32, 200], random))
                 .map(|_| random.random())
                 .collect(),
         };
-        varint(field.number << 3 | 2, to);
-        varint(value.len() as u64, to);
+        write_varint(field.number << 3 | 2, to);
+        write_varint(value.len() as u64, to);
         to.extend(value);
     }
 
     /// Nests a field inside itself `DEPTH_MAX` times.
-    fn nested(&self, field: &Field, random: &mut SmallRng) -> Vec<u8> {
+    fn deeply_nested_field(&self, field: &Field, random: &mut SmallRng) -> Vec<u8> {
         let mut value = self.message(&field.kind, DEPTH_MAX, random);
         for _ in 0..DEPTH_MAX {
             let mut outer = Vec::new();
-            varint(field.number << 3 | 2, &mut outer);
-            varint(value.len() as u64, &mut outer);
+            write_varint(field.number << 3 | 2, &mut outer);
+            write_varint(value.len() as u64, &mut outer);
             outer.extend(value);
             value = outer;
         }
@@ -219,7 +219,7 @@ pub fn one_of<'a, T>(of: &'a [T], random: &mut SmallRng) -> &'a T {
     of.choose(random).expect("there is one")
 }
 
-fn varint(mut value: u64, to: &mut Vec<u8>) {
+fn write_varint(mut value: u64, to: &mut Vec<u8>) {
     while value >= 0x80 {
         to.push(value as u8 | 0x80);
         value >>= 7;

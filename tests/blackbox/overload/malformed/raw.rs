@@ -17,7 +17,7 @@ pub fn send_garbage(addresses: &[String; 3], random: &mut SmallRng) {
     let port = random.random_range(0..3);
     let bytes = match random.random_range(0..8) {
         0 => random_bytes(4096, random),
-        1..=5 if port < 2 => frames(random),
+        1..=5 if port < 2 => random_http2_frames(random),
         _ => http1_requests(random),
     };
     // The node may close the connection at any time, even during setup.
@@ -37,7 +37,7 @@ fn random_bytes(limit: usize, random: &mut SmallRng) -> Vec<u8> {
 }
 
 /// Random HTTP/2 frames. Some open real calls, but most violate the protocol.
-fn frames(random: &mut SmallRng) -> Vec<u8> {
+fn random_http2_frames(random: &mut SmallRng) -> Vec<u8> {
     let mut frames = Vec::new();
     for _ in 0..random.random_range(1..40) {
         let stream = *one_of(&[0, 1, 1, 3, 5, 7, 2, 1 << 30, 1 << 31], random);

@@ -92,15 +92,15 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     prometheus.resolves(JOB, &alert, ready(())).await;
 
     tokio::join!(
-        unconsumed_queue(prometheus, cluster),
-        parked_messages(prometheus, cluster),
-        Box::pin(parked_run(prometheus, cluster, dir)),
-        failing_backups(prometheus, dir)
+        trigger_unconsumed_queue_alert(prometheus, cluster),
+        trigger_parked_messages_alert(prometheus, cluster),
+        Box::pin(trigger_parked_run_alert(prometheus, cluster, dir)),
+        trigger_backup_alert(prometheus, dir)
     );
-    pending_copies(prometheus, cluster).await;
-    blocked_transit(prometheus, cluster).await;
-    namespace_near_limit(prometheus, cluster).await;
-    queue_behind(prometheus, cluster).await;
+    trigger_pending_copies_alert(prometheus, cluster).await;
+    trigger_blocked_transit_alert(prometheus, cluster).await;
+    trigger_namespace_quota_alert(prometheus, cluster).await;
+    trigger_queue_behind_alert(prometheus, cluster).await;
 
     let begin_again = async {
         cluster.nodes[0].kill().await;
@@ -132,7 +132,7 @@ async fn fail_logins(cluster: &Cluster, dir: &Path) {
 }
 
 /// Makes backups fail by replacing their folder with a file.
-async fn failing_backups(prometheus: &Prometheus, dir: &Path) {
+async fn trigger_backup_alert(prometheus: &Prometheus, dir: &Path) {
     let alerts = ["QuorateBackupsFail", "QuorateBackupOld"];
     let link = dir.join("backups");
     prometheus
@@ -155,7 +155,7 @@ fn replace_symlink(link: &Path, target: &Path) {
         .expect("a link");
 }
 
-async fn unconsumed_queue(prometheus: &Prometheus, cluster: &Cluster) {
+async fn trigger_unconsumed_queue_alert(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateQueueNotConsumed"];
     cluster.quorate("queue create idle").await;
     prometheus
@@ -166,7 +166,7 @@ async fn unconsumed_queue(prometheus: &Prometheus, cluster: &Cluster) {
         .await;
 }
 
-async fn parked_messages(prometheus: &Prometheus, cluster: &Cluster) {
+async fn trigger_parked_messages_alert(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateParkedGrow"];
     cluster.quorate("queue create failing").await;
     cluster.quorate("publish failing message").await;
@@ -182,7 +182,7 @@ async fn parked_messages(prometheus: &Prometheus, cluster: &Cluster) {
         .await;
 }
 
-async fn parked_run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
+async fn trigger_parked_run_alert(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     let alert = ["QuorateRunsParked"];
     cluster
         .quorate("workflow create broken --max-attempts 1")
@@ -204,7 +204,7 @@ async fn parked_run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         .await;
 }
 
-async fn pending_copies(prometheus: &Prometheus, cluster: &Cluster) {
+async fn trigger_pending_copies_alert(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateCopiesPending"];
     cluster
         .quorate("queue create brief --ttl 1ms --dead-letter-exchange missing")
@@ -217,7 +217,7 @@ async fn pending_copies(prometheus: &Prometheus, cluster: &Cluster) {
         .await;
 }
 
-async fn blocked_transit(prometheus: &Prometheus, cluster: &Cluster) {
+async fn trigger_blocked_transit_alert(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateTransitBlocked"];
     cluster
         .quorate("queue create narrow --partitions 2 --shards 1 --max-length 1")
@@ -240,7 +240,7 @@ async fn blocked_transit(prometheus: &Prometheus, cluster: &Cluster) {
         .await;
 }
 
-async fn namespace_near_limit(prometheus: &Prometheus, cluster: &Cluster) {
+async fn trigger_namespace_quota_alert(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateNamespaceNearLimit"];
     cluster.quorate("namespace create small --max-keys 1").await;
     prometheus
@@ -260,7 +260,7 @@ async fn namespace_near_limit(prometheus: &Prometheus, cluster: &Cluster) {
 }
 
 /// Simulates a two-hour outage, after which the only consumer is stuck on its first message.
-async fn queue_behind(prometheus: &Prometheus, cluster: &Cluster) {
+async fn trigger_queue_behind_alert(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateQueueBehind"];
     let node = &cluster.nodes[0];
     cluster.quorate("queue create late").await;

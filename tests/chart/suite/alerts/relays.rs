@@ -44,11 +44,11 @@ impl Relays {
     /// Triggers and resolves each alert.
     pub async fn run(&self, prometheus: &Prometheus, dir: &Path) {
         self.cluster.start(&[0]).await;
-        self.missing_database(prometheus, dir).await;
-        self.missing_endpoint(prometheus).await;
+        self.trigger_missing_database_alert(prometheus, dir).await;
+        self.trigger_missing_endpoint_alert(prometheus).await;
     }
 
-    async fn missing_database(&self, prometheus: &Prometheus, dir: &Path) {
+    async fn trigger_missing_database_alert(&self, prometheus: &Prometheus, dir: &Path) {
         let alert = ["QuorateOutboxStalled"];
         // Point the relay at a directory with no PostgreSQL socket, so that it cannot connect.
         let line = format!(
@@ -64,7 +64,7 @@ impl Relays {
             .await;
     }
 
-    async fn missing_endpoint(&self, prometheus: &Prometheus) {
+    async fn trigger_missing_endpoint_alert(&self, prometheus: &Prometheus) {
         let alert = ["QuoratePushEndpointDown"];
         let port = free_port();
         self.cluster.quorate("queue create pushed").await;

@@ -9,7 +9,7 @@ use quorate_kafka::wire::encode::Writer;
 use quorate_kafka::wire::{decode, produce};
 
 /// An accepted batch has to survive being fetched and produced again.
-fn convert(batch: &[u8]) {
+fn check_batch_round_trip(batch: &[u8]) {
     let read = |batch: &[u8]| {
         decode::batch(batch, true, &mut { DECOMPRESSED_BYTES_MAX }).map(|it| it.append)
     };
@@ -41,12 +41,14 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         .unwrap_or_default()
         .topics
     {
-        batches.iter().for_each(|(_, batch)| convert(batch));
+        batches
+            .iter()
+            .for_each(|(_, batch)| check_batch_round_trip(batch));
     }
     // Most mutations would break the length or checksum, so also wrap the input in a valid header.
     let length = body.len() as u32 + 9;
     let checksum = crc_fast::crc32_iscsi(body);
-    convert(
+    check_batch_round_trip(
         &[
             &[0; 8][..],
             &length.to_be_bytes(),

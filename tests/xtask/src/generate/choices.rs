@@ -11,7 +11,7 @@ pub fn render(list: &str, choices: &[Choice]) -> Option<String> {
         "labels-ru" => Some(labels(choices, |value| &value.ru)),
         _ => choices
             .iter()
-            .map(|it| Some(row(list, it)? + "\n"))
+            .map(|it| Some(render_row(list, it)? + "\n"))
             .collect(),
     }
 }
@@ -23,7 +23,7 @@ fn labels(choices: &[Choice], label: fn(&Value) -> &String) -> String {
     BTreeSet::from_iter(values.map(line)).into_iter().collect()
 }
 
-fn row(list: &str, choice: &Choice) -> Option<String> {
+fn render_row(list: &str, choice: &Choice) -> Option<String> {
     let Choice { name, values, .. } = choice;
     let rust = choice.rust();
     let variants = join(values, ", ", Value::variant);

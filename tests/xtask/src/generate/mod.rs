@@ -42,7 +42,7 @@ const FILES: &[&str] = &[
 ];
 
 pub fn run() -> bool {
-    for (path, text) in outdated(&Tables::read()) {
+    for (path, text) in outdated_files(&Tables::read()) {
         println!("writing {path}");
         fs::write(root().join(path), text).expect(path);
     }
@@ -50,10 +50,10 @@ pub fn run() -> bool {
 }
 
 /// The files that do not match the tables, each with its new text.
-fn outdated(tables: &Tables) -> Vec<(&'static str, String)> {
+fn outdated_files(tables: &Tables) -> Vec<(&'static str, String)> {
     let refill = |path: &&'static str| {
         let old = fs::read_to_string(root().join(path)).expect(path);
-        let new = fill(tables, &old).unwrap_or_else(|problem| panic!("{path}: {problem}"));
+        let new = fill_regions(tables, &old).unwrap_or_else(|problem| panic!("{path}: {problem}"));
         (without_layout(&new) != without_layout(&old)).then_some((*path, new))
     };
     FILES.iter().filter_map(refill).collect()
@@ -64,7 +64,7 @@ fn without_layout(text: &str) -> String {
     text.replace(|c: char| c.is_whitespace() || ",{}".contains(c), "")
 }
 
-fn fill(tables: &Tables, text: &str) -> Result<String, String> {
+fn fill_regions(tables: &Tables, text: &str) -> Result<String, String> {
     let comment = |line: &str| line.trim_start_matches([' ', '/', '#']).to_owned();
     let mut filled = Vec::new();
     let mut lines = text.lines();
@@ -119,7 +119,10 @@ mod tests {
     use super::*;
 
     fn outdated_paths(tables: &Tables) -> Vec<&'static str> {
-        outdated(tables).into_iter().map(|(path, _)| path).collect()
+        outdated_files(tables)
+            .into_iter()
+            .map(|(path, _)| path)
+            .collect()
     }
 
     #[test]
@@ -157,7 +160,7 @@ mod tests {
             "// generated: typo\n// end generated",
             "// generated: wire-names queue typo..\n// end generated",
         ] {
-            assert!(fill(&Tables::read(), text).is_err(), "{text}");
+            assert!(fill_regions(&Tables::read(), text).is_err(), "{text}");
         }
     }
 }

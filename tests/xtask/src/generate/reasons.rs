@@ -6,10 +6,12 @@ use super::text::{pascal, python_doc, rust_doc, typescript_doc};
 pub fn render(list: &str, reasons: &[Reason]) -> Option<String> {
     let is_listed = |it: &&Reason| !it.skip.iter().any(|client| list.starts_with(client));
     let listed = reasons.iter().filter(is_listed);
-    listed.map(|it| Some(row(list, it)? + "\n")).collect()
+    listed
+        .map(|it| Some(render_row(list, it)? + "\n"))
+        .collect()
 }
 
-fn row(list: &str, reason: &Reason) -> Option<String> {
+fn render_row(list: &str, reason: &Reason) -> Option<String> {
     let Reason {
         code,
         doc,

@@ -7,12 +7,12 @@ use super::tables::{Kind, Setting, Tables};
 use super::text::rust_doc;
 
 pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
-    client(list, setting, tables)
-        .or_else(|| binding(list, setting))
-        .or_else(|| server(list, setting, tables))
+    client_code(list, setting, tables)
+        .or_else(|| binding_code(list, setting))
+        .or_else(|| server_code(list, setting, tables))
 }
 
-fn client(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
+fn client_code(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
     let name = &setting.name;
     let wire = setting.wire();
     let value = setting.rust_type("Duration");
@@ -57,7 +57,7 @@ pub fn {name}(mut self, value: {value}) -> Self {{ self.{name} = Some(value); se
     })
 }
 
-fn binding(list: &str, setting: &Setting) -> Option<String> {
+fn binding_code(list: &str, setting: &Setting) -> Option<String> {
     let name = &setting.name;
     let wire = setting.wire();
     Some(match (list, &setting.kind) {
@@ -84,7 +84,7 @@ fn binding(list: &str, setting: &Setting) -> Option<String> {
     })
 }
 
-fn server(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
+fn server_code(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
     let wire = setting.wire();
     let value = setting.rust_type("u64");
     let converted = match (list, &setting.kind, setting.original) {

@@ -17,7 +17,7 @@ pub fn lines(src: &Path) -> Vec<String> {
             ..
         }) = item
         {
-            names(&tree, &mut exported);
+            collect_use_names(&tree, &mut exported);
         }
     }
     let described = items(src).into_iter().filter_map(|item| describe(&item));
@@ -42,10 +42,13 @@ fn items(path: &Path) -> Vec<Item> {
     }
 }
 
-fn names(tree: &UseTree, found: &mut BTreeSet<String>) {
+fn collect_use_names(tree: &UseTree, found: &mut BTreeSet<String>) {
     match tree {
-        UseTree::Path(path) => names(&path.tree, found),
-        UseTree::Group(group) => group.items.iter().for_each(|tree| names(tree, found)),
+        UseTree::Path(path) => collect_use_names(&path.tree, found),
+        UseTree::Group(group) => group
+            .items
+            .iter()
+            .for_each(|tree| collect_use_names(tree, found)),
         UseTree::Name(name) => drop(found.insert(name.ident.to_string())),
         UseTree::Rename(name) => drop(found.insert(name.rename.to_string())),
         UseTree::Glob(_) => panic!("export each name, so that it can be listed"),
@@ -126,7 +129,7 @@ fn describe(item: &Item) -> Option<(String, Vec<String>)> {
         Item::Type(item) if is_public(&item.vis) => {
             (&item.ident, vec![format!("= {}", text(&item.ty))])
         }
-        Item::Impl(item) => return implementation(item),
+        Item::Impl(item) => return describe_impl(item),
         // In `reasons!`, each line starts with the name of a `Reason` variant.
         Item::Macro(item) if item.mac.path.is_ident("reasons") => {
             let text = item.mac.tokens.to_string();
@@ -144,7 +147,7 @@ fn describe(item: &Item) -> Option<(String, Vec<String>)> {
     Some((name.to_string(), lines))
 }
 
-fn implementation(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
+fn describe_impl(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
     let syn::Type::Path(path) = &*item.self_ty else {
         return None;
     };

@@ -42,14 +42,14 @@ pub fn sources() -> Vec<Source> {
     let root = root();
     let mut found = Vec::new();
     for member in ["proto", "node", "client", "sim", "tests"] {
-        collect(root, &root.join(member), &mut found);
+        collect_sources(root, &root.join(member), &mut found);
     }
     assert!(found.len() > 100, "the sources are found: {}", found.len());
     found.sort_by(|a, b| a.path.cmp(&b.path));
     found
 }
 
-fn collect(root: &Path, dir: &Path, found: &mut Vec<Source>) {
+fn collect_sources(root: &Path, dir: &Path, found: &mut Vec<Source>) {
     let Ok(entries) = fs::read_dir(dir) else {
         return;
     };
@@ -60,7 +60,7 @@ fn collect(root: &Path, dir: &Path, found: &mut Vec<Source>) {
                 .iter()
                 .any(|name| path.ends_with(name))
         {
-            collect(root, &path, found);
+            collect_sources(root, &path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).expect("a source file");
             let path = path

@@ -5,12 +5,12 @@ use quorate_client::{Queue, Quotas};
 
 use super::*;
 
-fn text(bytes: usize, partition: u32) -> Message<String> {
+fn message_of_size(bytes: usize, partition: u32) -> Message<String> {
     Message::new("x".repeat(bytes)).key(key_in(partition, 2))
 }
 
 /// Creates an unordered queue with two partitions, each limited to one message.
-async fn short_queue(client: &Client) -> (Queue<String, Json>, Consumer<String, Json>) {
+async fn create_short_queue(client: &Client) -> (Queue<String, Json>, Consumer<String, Json>) {
     let settings = QueueSettings {
         max_length: Some(1),
         ..QueueSettings::default()
@@ -32,16 +32,19 @@ async fn take(consumer: &mut Consumer<String, Json>) -> Delivery<String> {
 #[tokio::test]
 async fn step_does_not_wait_for_a_continuation_that_needs_its_place() {
     let (_cluster, client) = start(2).await;
-    let (queue, mut consumer) = short_queue(&client).await;
+    let (queue, mut consumer) = create_short_queue(&client).await;
     client
         .transaction()
-        .publish(&queue, text(1, 1))
+        .publish(&queue, message_of_size(1, 1))
         .commit()
         .await
         .unwrap();
     let first = take(&mut consumer).await;
-    let step = client.transaction().ack(&first).publish(&queue, text(2, 1));
-    step.fan_in("f", (0, 1), &queue, text(4, 1))
+    let step = client
+        .transaction()
+        .ack(&first)
+        .publish(&queue, message_of_size(2, 1));
+    step.fan_in("f", (0, 1), &queue, message_of_size(4, 1))
         .commit()
         .await
         .unwrap();
@@ -49,7 +52,7 @@ async fn step_does_not_wait_for_a_continuation_that_needs_its_place() {
     client
         .transaction()
         .ack(&second)
-        .publish(&queue, text(3, 1))
+        .publish(&queue, message_of_size(3, 1))
         .commit()
         .await
         .unwrap();
@@ -63,29 +66,29 @@ async fn step_does_not_wait_for_a_continuation_that_needs_its_place() {
 #[tokio::test]
 async fn child_commits_while_its_siblings_are_a_large_backlog_in_transit() {
     let (_cluster, client) = start(2).await;
-    let (queue, mut consumer) = short_queue(&client).await;
+    let (queue, mut consumer) = create_short_queue(&client).await;
     client
         .transaction()
-        .publish(&queue, text(1, 1))
+        .publish(&queue, message_of_size(1, 1))
         .commit()
         .await
         .unwrap();
     let child = take(&mut consumer).await;
     client
         .transaction()
-        .publish(&queue, text(1, 0))
+        .publish(&queue, message_of_size(1, 0))
         .commit()
         .await
         .unwrap();
     let parent = take(&mut consumer).await;
     let siblings = (0..10).fold(client.transaction(), |step, _| {
-        step.publish(&queue, text(900_000, 1))
+        step.publish(&queue, message_of_size(900_000, 1))
     });
     siblings.ack(&parent).commit().await.unwrap();
     client
         .transaction()
         .ack(&child)
-        .fan_in("f", (0, 11), &queue, text(1, 0))
+        .fan_in("f", (0, 11), &queue, message_of_size(1, 0))
         .commit()
         .await
         .unwrap();
@@ -95,10 +98,10 @@ async fn child_commits_while_its_siblings_are_a_large_backlog_in_transit() {
 #[tokio::test]
 async fn first_child_commits_although_it_fills_the_quota_of_its_partition() {
     let (_cluster, client) = start(2).await;
-    let (queue, mut consumer) = short_queue(&client).await;
+    let (queue, mut consumer) = create_short_queue(&client).await;
     client
         .transaction()
-        .publish(&queue, text(4000, 1))
+        .publish(&queue, message_of_size(4000, 1))
         .commit()
         .await
         .unwrap();
@@ -118,7 +121,7 @@ async fn first_child_commits_although_it_fills_the_quota_of_its_partition() {
     client
         .transaction()
         .ack(&child)
-        .fan_in("f", (0, 1), &queue, text(1, 0))
+        .fan_in("f", (0, 1), &queue, message_of_size(1, 0))
         .commit()
         .await
         .unwrap();

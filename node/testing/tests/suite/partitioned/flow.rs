@@ -8,7 +8,7 @@ use quorate_client::{Job, Start};
 use super::*;
 
 /// Adds a second subscription, so that acknowledged messages stay stored for readers.
-async fn keep_for_readers(client: &Client) {
+async fn add_idle_subscription(client: &Client) {
     let settings = SubscriptionSettings::default();
     client
         .subscriptions("q")
@@ -169,7 +169,7 @@ async fn worker_batches_are_full_and_never_mix_partitions() {
 #[tokio::test]
 async fn running_worker_and_reader_discover_newly_added_partitions() {
     let (_cluster, client) = start(2).await;
-    keep_for_readers(&client).await;
+    add_idle_subscription(&client).await;
     fill(&client, 2, 2).await;
     let worker = client
         .queue::<u32>("q")
@@ -231,7 +231,7 @@ async fn lease_stays_valid_when_an_unpartitioned_queue_becomes_partitioned() {
 #[ignore = "full tier: an unpartitioned queue is counted only every 30 s"]
 async fn idle_consumer_and_reader_notice_when_their_queue_becomes_partitioned() {
     let (_cluster, client) = start(0).await;
-    keep_for_readers(&client).await;
+    add_idle_subscription(&client).await;
     publish(&client, [Message::new(1)]).await;
     let mut consumer = attach(&client, 8).await;
     let mut reader = client.queues().read("q", Start::Earliest, 0, true);

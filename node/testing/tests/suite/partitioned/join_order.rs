@@ -13,7 +13,7 @@ const EARLIER: u32 = 12;
 /// Commits transactions in partition 1 that publish to the full queue `next`, then one that
 /// completes a fan-in or receives an event. Asserts that the message of the fan-in or event arrives
 /// last.
-async fn assert_decision_follows(client: &Client, key: String, is_event: bool) {
+async fn assert_join_message_arrives_last(client: &Client, key: String, is_event: bool) {
     let target = client.queue::<u32>("next");
     let keyed = move |value| Message::new(value).key(key.clone());
     client
@@ -91,19 +91,19 @@ async fn start_with_short_queue(partitions: u32) -> (TestCluster, Client) {
 #[tokio::test]
 async fn fan_in_follows_messages_that_wait_for_a_full_partition() {
     let (_cluster, client) = start_with_short_queue(3).await;
-    assert_decision_follows(&client, key_in(2, 3), false).await;
+    assert_join_message_arrives_last(&client, key_in(2, 3), false).await;
 }
 
 #[tokio::test]
 async fn fan_in_follows_messages_that_wait_for_a_full_unpartitioned_queue() {
     let (_cluster, client) = start_with_short_queue(0).await;
-    assert_decision_follows(&client, "k".into(), false).await;
+    assert_join_message_arrives_last(&client, "k".into(), false).await;
 }
 
 #[tokio::test]
 async fn waiter_follows_messages_that_wait_for_partition_0() {
     let (_cluster, client) = start_with_short_queue(3).await;
-    assert_decision_follows(&client, key_in(0, 3), true).await;
+    assert_join_message_arrives_last(&client, key_in(0, 3), true).await;
 }
 
 #[tokio::test]

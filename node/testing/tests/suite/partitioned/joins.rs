@@ -10,7 +10,7 @@ use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-async fn outcome(transaction: Transaction) -> StepOutcome {
+async fn commit_for_outcome(transaction: Transaction) -> StepOutcome {
     transaction.commit_with_outcomes().await.unwrap().1[0]
 }
 
@@ -32,7 +32,7 @@ async fn fan_in_counts_children_of_any_queue_key_and_partition() {
         } else {
             StepOutcome::Relayed
         };
-        assert_eq!(outcome(step).await, expected);
+        assert_eq!(commit_for_outcome(step).await, expected);
     }
     let open = Obstacle::FanIn {
         name: "order".into(),
@@ -51,7 +51,7 @@ async fn fan_in_counts_children_of_any_queue_key_and_partition() {
     );
     for expected in [StepOutcome::Delivered, StepOutcome::Duplicate] {
         assert_eq!(
-            outcome(client.transaction().fan_in("order", (3, 4), &plain, 7)).await,
+            commit_for_outcome(client.transaction().fan_in("order", (3, 4), &plain, 7)).await,
             expected
         );
     }
@@ -118,11 +118,11 @@ async fn waiter_and_fan_in_time_out_and_later_steps_are_late() {
         cluster.advance(DAY).await;
     }
     assert_eq!(
-        outcome(client.transaction().signal("paid", &1)).await,
+        commit_for_outcome(client.transaction().signal("paid", &1)).await,
         StepOutcome::Late
     );
     assert_eq!(
-        outcome(client.transaction().fan_in("lines", (0, 2), &queue, 3)).await,
+        commit_for_outcome(client.transaction().fan_in("lines", (0, 2), &queue, 3)).await,
         StepOutcome::Late
     );
     assert_eq!(length(&client, "q").await, 0);
@@ -252,7 +252,7 @@ async fn waiter_without_a_key_may_use_a_queue_with_fewer_partitions_and_wait_aga
             .await
             .unwrap();
         assert_eq!(
-            outcome(client.transaction().signal("e", &1)).await,
+            commit_for_outcome(client.transaction().signal("e", &1)).await,
             StepOutcome::Delivered
         );
         let mut consumer = client
@@ -415,7 +415,7 @@ async fn signal_that_follows_a_step_does_not_overtake_its_deletion_of_the_name()
         publish(&client, [Message::new(0).partition(1)]).await;
         let charge = next(&mut consumer).await;
         assert_eq!(
-            outcome(client.transaction().ack(&charge).signal("e", &1)).await,
+            commit_for_outcome(client.transaction().ack(&charge).signal("e", &1)).await,
             StepOutcome::Kept
         );
     }
@@ -458,7 +458,7 @@ async fn waiter_of_a_limited_queue_is_delivered_whatever_its_size_or_shows_as_ca
         MessageState::Done
     );
     assert_eq!(
-        outcome(client.transaction().signal("woken", &1)).await,
+        commit_for_outcome(client.transaction().signal("woken", &1)).await,
         StepOutcome::Delivered
     );
     assert_eq!(length(&client, "q").await, 1);
@@ -490,7 +490,7 @@ async fn children_do_not_overtake_their_parents_deletion_of_a_new_or_open_name()
         };
         publish(&client, [Message::new(name).partition(1)]).await;
         assert_eq!(
-            outcome(child().ack(&next(&mut consumer).await)).await,
+            commit_for_outcome(child().ack(&next(&mut consumer).await)).await,
             StepOutcome::Kept
         );
         // This commit returns only after the worker's deletion of the fan-in, which was relayed
@@ -502,7 +502,7 @@ async fn children_do_not_overtake_their_parents_deletion_of_a_new_or_open_name()
             .commit()
             .await
             .unwrap();
-        assert_eq!(outcome(child()).await, StepOutcome::Duplicate);
+        assert_eq!(commit_for_outcome(child()).await, StepOutcome::Duplicate);
     }
 }
 
@@ -541,7 +541,7 @@ async fn cancel_from_any_partition_does_not_overtake_its_waiter() {
             .transaction()
             .ack(&check)
             .signal(&name.to_string(), &1);
-        assert_eq!(outcome(signal).await, StepOutcome::Late);
+        assert_eq!(commit_for_outcome(signal).await, StepOutcome::Late);
     }
 }
 
@@ -593,10 +593,10 @@ async fn cancel_does_not_overtake_a_step_of_its_own_transaction() {
         .transaction()
         .signal("a", &1)
         .cancel_if_delayed("q", "event/a");
-    assert_eq!(outcome(paid).await, StepOutcome::Delivered);
+    assert_eq!(commit_for_outcome(paid).await, StepOutcome::Delivered);
     let cancelled = client
         .transaction()
         .cancel_if_delayed("q", "event/b")
         .signal("b", &1);
-    assert_eq!(outcome(cancelled).await, StepOutcome::Late);
+    assert_eq!(commit_for_outcome(cancelled).await, StepOutcome::Late);
 }

@@ -250,7 +250,8 @@ async fn limited_queue_that_feeds_itself_is_not_partitioned_in_order() {
     queues.delete("q").await.unwrap();
     let created = queues.create_partitioned("q", 0, 1, by_key, limited);
     created.await.unwrap();
-    fill_one_and_step(&client, |step| step.publish(&client.queue::<u32>("q"), 2)).await;
+    publish_one_and_ack_in_transaction(&client, |step| step.publish(&client.queue::<u32>("q"), 2))
+        .await;
     assert_not_partitioned_in_order(&client, "q", "its workers publish to it").await;
 }
 
@@ -274,7 +275,8 @@ async fn new_leader_does_not_partition_a_queue_that_may_feed_itself() {
     create_keyed("q", Some(9)).await;
     create_keyed("unlimited", None).await;
     create_keyed("next", None).await;
-    fill_one_and_step(&client, |step| step.publish(&client.queue::<u32>("q"), 2)).await;
+    publish_one_and_ack_in_transaction(&client, |step| step.publish(&client.queue::<u32>("q"), 2))
+        .await;
     cluster.kill_leader().await;
 
     let error = queues.repartition("q", 2, 1, false).await.unwrap_err();
@@ -317,7 +319,10 @@ async fn lag_limit_and_byte_quota_count_as_limits() {
         };
         let namespaces = client.namespaces();
         namespaces.update("default", quotas, None).await.unwrap();
-        fill_one_and_step(&client, |step| step.publish(&client.queue::<u32>("q"), 2)).await;
+        publish_one_and_ack_in_transaction(&client, |step| {
+            step.publish(&client.queue::<u32>("q"), 2)
+        })
+        .await;
         assert_not_partitioned_in_order(&client, "q", "its workers publish to it").await;
     }
 }
@@ -325,13 +330,16 @@ async fn lag_limit_and_byte_quota_count_as_limits() {
 #[tokio::test]
 async fn queue_whose_workers_have_just_used_keys_is_not_partitioned_in_order() {
     let (_cluster, client) = start(0).await;
-    fill_one_and_step(&client, |step| step.put("paid", "1")).await;
+    publish_one_and_ack_in_transaction(&client, |step| step.put("paid", "1")).await;
     assert_not_partitioned_in_order(&client, "q", "have used KV keys").await;
 }
 
 /// Publishes one message, and acknowledges it in a transaction that `add` extends. Detaches the
 /// consumer afterwards.
-async fn fill_one_and_step(client: &Client, add: impl FnOnce(Transaction) -> Transaction) {
+async fn publish_one_and_ack_in_transaction(
+    client: &Client,
+    add: impl FnOnce(Transaction) -> Transaction,
+) {
     publish(client, [Message::new(1)]).await;
     let mut consumer = attach(client, 1).await;
     let step = client.transaction().ack(&next(&mut consumer).await);

@@ -181,7 +181,7 @@ impl Driver {
         }
         for pending in sent {
             let receipt = async { wire::receipt(pending?).await }.await;
-            results.push(receipt.unwrap_or_else(|error| wire::failure(&error)));
+            results.push(receipt.unwrap_or_else(|error| wire::error_to_json(&error)));
         }
         Ok(results.into())
     }
@@ -210,7 +210,7 @@ impl Driver {
             .iter()
             .fold(empty, |tx, step| match text(&step["op"]) {
                 "ack" => tx.ack(&self.held[&wire::lease(step)]),
-                _ => wire::step(&self.client, tx, step),
+                _ => wire::add_operation(&self.client, tx, step),
             });
         wire::commit(tx).await
     }
@@ -232,9 +232,9 @@ impl Driver {
         self.worker = Some(match command["saga_next"].as_str().map(str::to_owned) {
             Some(next) => worker.start(move |job| handlers::saga_step(next.clone(), job)),
             None if command["stubborn"] == true => {
-                worker.start(move |job| handlers::stubborn(jobs.clone(), job))
+                worker.start(move |job| handlers::handle_ignoring_cancellation(jobs.clone(), job))
             }
-            None => worker.start(move |job| handlers::remote(jobs.clone(), job)),
+            None => worker.start(move |job| handlers::handle_as_commanded(jobs.clone(), job)),
         });
     }
 

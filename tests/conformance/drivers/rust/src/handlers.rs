@@ -27,11 +27,14 @@ impl Drop for Waiting {
     }
 }
 
-/// Runs [`remote`] in a separate task, which keeps running when the handler is dropped.
-pub(crate) async fn stubborn(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
+/// Runs [`handle_as_commanded`] in a separate task, which outlives a dropped handler.
+pub(crate) async fn handle_ignoring_cancellation(
+    jobs: Jobs,
+    job: Job<Value>,
+) -> Result<Handled, String> {
     let watched = job.clone();
     let task = tokio::spawn(async move {
-        let mut work = pin!(remote(jobs, job));
+        let mut work = pin!(handle_as_commanded(jobs, job));
         tokio::select! {
             biased;
             handled = &mut work => return handled,
@@ -43,14 +46,14 @@ pub(crate) async fn stubborn(jobs: Jobs, job: Job<Value>) -> Result<Handled, Str
 }
 
 /// Reports the job to the test suite, then handles it as the suite's `finish` command says.
-pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
+pub(crate) async fn handle_as_commanded(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
     let (finish, finished) = oneshot::channel();
     jobs.lock().insert((job.partition(), job.token), finish);
     let _waiting = Waiting(jobs, (job.partition(), job.token));
     println!("{}", json!({ "job": wire::delivery(&job) }));
     let command = finished.await.map_err(|error| error.to_string())?;
     sleep(millis(&command["work_ms"]).unwrap_or_default()).await;
-    let add = |tx, step| wire::step(&job.client(), tx, step);
+    let add = |tx, step| wire::add_operation(&job.client(), tx, step);
     let start = || {
         if command["local"] == true {
             job.local().transaction()
@@ -74,7 +77,7 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
         "commit" => steps().into(),
         "commit_inside" => steps().commit().await.map(drop).into(),
         "try_commit" => {
-            let answer = wire::answer(wire::commit(steps()).await);
+            let answer = wire::result_to_json(wire::commit(steps()).await);
             println!("{}", json!({ "tried": answer }));
             ().into()
         }

@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Some(line) = lines.next_line().await? {
         let command: Value = serde_json::from_str(&line)?;
         let result = Box::pin(driver.run(&command)).await;
-        println!("{}", wire::answer(result));
+        println!("{}", wire::result_to_json(result));
     }
     Ok(())
 }

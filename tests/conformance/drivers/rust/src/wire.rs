@@ -165,15 +165,15 @@ pub(crate) fn status(status: Option<MessageStatus>) -> Result<Value, Error> {
         return Ok(Value::Null);
     };
     Ok(json!({
-        "state": variant(status.state),
+        "state": variant_name(status.state),
         "attempt": status.attempt,
-        "outcome": status.outcome.map(variant),
+        "outcome": status.outcome.map(variant_name),
         "result": status.result_json::<Value>()?,
         "progress": status.progress_json::<Value>()?,
     }))
 }
 
-fn variant(value: impl Debug) -> String {
+fn variant_name(value: impl Debug) -> String {
     format!("{value:?}").to_lowercase()
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn outcome(command: &Value) -> Outcome {
 }
 
 /// Adds an operation that needs no delivery, such as a KV write, to a transaction.
-pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transaction {
+pub(crate) fn add_operation(client: &Client, tx: Transaction, step: &Value) -> Transaction {
     let key = text(&step["key"]);
     match text(&step["op"]) {
         "publish" => tx.publish(&queue(client, step), message(&step["message"])),
@@ -242,11 +242,14 @@ pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transactio
     }
 }
 
-pub(crate) fn answer(result: Result<Value, Error>) -> Value {
-    result.map_or_else(|error| failure(&error), |value| json!({ "ok": value }))
+pub(crate) fn result_to_json(result: Result<Value, Error>) -> Value {
+    result.map_or_else(
+        |error| error_to_json(&error),
+        |value| json!({ "ok": value }),
+    )
 }
 
-pub(crate) fn failure(error: &Error) -> Value {
+pub(crate) fn error_to_json(error: &Error) -> Value {
     let reason = match error {
         Error::Unknown { .. } | Error::SettleUnknown { .. } => "OUTCOME_UNKNOWN",
         Error::Config(_) => "CONFIG",

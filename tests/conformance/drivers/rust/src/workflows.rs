@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::wire::{list, text};
 
 /// Tells the test suite that a local workflow step is running.
-async fn announce(step: &'static str, value: Value) -> Result<(), Fail> {
+async fn announce_step(step: &'static str, value: Value) -> Result<(), Fail> {
     println!("{}", json!({ "job": { "step": step, "value": value } }));
     Ok(())
 }
@@ -23,10 +23,10 @@ async fn checkout(client: Client, run: Run, order: Value) -> Result<Value, RunEr
     let reserve = |sku: &Value| {
         let step = run.step(
             "reserve",
-            |sku: Value| announce("reserve", sku),
+            |sku: Value| announce_step("reserve", sku),
             sku.clone(),
         );
-        step.undo(|sku| announce("release", sku))
+        step.undo(|sku| announce_step("release", sku))
     };
     run.all(Vec::from_iter(list(&order["skus"]).iter().map(reserve)))
         .await?;
@@ -35,11 +35,11 @@ async fn checkout(client: Client, run: Run, order: Value) -> Result<Value, RunEr
         .call(&bank, &order["cents"])
         .name("bank")
         .key(text(&order["customer"]).to_owned());
-    let receipt = charge.undo(|cents| announce("refund", cents)).await?;
+    let receipt = charge.undo(|cents| announce_step("refund", cents)).await?;
     while !run.event::<bool>("payment", None).await? {
         run.step(
             "remind",
-            |id: Value| announce("remind", id),
+            |id: Value| announce_step("remind", id),
             json!(run.id()),
         )
         .await?;
