@@ -83,7 +83,7 @@ reasons! {
     ProducerFenced = "PRODUCER_FENCED",
     /// An earlier batch is missing or was rejected.
     SequenceGap = "SEQUENCE_GAP",
-    /// The producer requested a receipt that it had already confirmed.
+    /// The producer resent a request whose receipt it had already acknowledged.
     ReceiptForgotten = "RECEIPT_FORGOTTEN",
     /// The consumer session ended.
     UnknownConsumer = "UNKNOWN_CONSUMER",
@@ -118,7 +118,7 @@ reasons! {
     VersionNotRead = "VERSION_NOT_READ",
     /// The member is unreachable or not eligible for the operation.
     MemberUnfit = "MEMBER_UNFIT",
-    /// The namespace is in another shard. This client follows that by itself.
+    /// The namespace is in another shard. This client redirects automatically.
     WrongShard = "WRONG_SHARD",
     /// The request names no shard, and needs one. This client always names one.
     ClientTooOld = "CLIENT_TOO_OLD",
@@ -138,7 +138,7 @@ reasons! {
     /// The call needs one partition of a partitioned queue. Make it through
     /// `client.partition(n)`.
     PartitionRequired = "PARTITION_REQUIRED",
-    /// A transaction spans partitions, or has keys beside a partitioned lease without
+    /// A transaction spans partitions, or mixes KV keys and a partitioned lease without
     /// `job.local()`.
     CrossPartition = "CROSS_PARTITION",
     /// The namespace has fewer partitions than the queue needs.

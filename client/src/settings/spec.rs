@@ -36,7 +36,7 @@ pub struct QueueSpec {
     /// The overflow policy of a queue that has `max_length` or `max_bytes`. Default:
     /// reject.
     pub on_full: Option<OnFull>,
-    /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default:
+    /// The size of the message history kept for `quorate trace`, 64 KiB to 1 GiB. Default:
     /// no tracing.
     pub trace_bytes: Option<u64>,
     /// How new batches of 4 KiB or more are stored and replicated. Limits count
@@ -44,8 +44,8 @@ pub struct QueueSpec {
     pub compression: Option<Compression>,
     /// Whether each message starts a run of a workflow. Fixed when the queue is created.
     pub workflow: Option<bool>,
-    /// How long a `workflow` keeps a finished run, whose id cannot start another until
-    /// then. Default: 7 days.
+    /// How long a `workflow` keeps a finished run. Its id cannot be reused during that
+    /// time. Default: 7 days.
     pub keep_runs: Option<Duration>,
     /// A run of a `workflow` parks once its journal has this many entries. Default: 25,000.
     pub journal_entries: Option<u64>,
@@ -54,8 +54,8 @@ pub struct QueueSpec {
     /// The id of a registered schema that every published body must match. Default: no
     /// schema.
     pub schema_id: Option<u64>,
-    /// Whether every published body must name a version of the subject QUEUE-value, as
-    /// those of Kafka's serializers do, and match it.
+    /// Whether each body must start with a schema id of the subject QUEUE-value, as Kafka's
+    /// serializers write it, and match that schema.
     pub schema_prefix: Option<bool>,
     // end generated
     /// The retention policy. By default, messages are kept until every subscription is done.

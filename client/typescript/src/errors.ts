@@ -228,7 +228,7 @@ export class SequenceGapError extends QuorateError {
   static override readonly reason = 'SEQUENCE_GAP';
   declare readonly reason: 'SEQUENCE_GAP';
 }
-/** The producer requested a receipt that it had already confirmed. */
+/** The producer resent a request whose receipt it had already acknowledged. */
 export class ReceiptForgottenError extends QuorateError {
   static override readonly reason = 'RECEIPT_FORGOTTEN';
   declare readonly reason: 'RECEIPT_FORGOTTEN';
@@ -313,7 +313,7 @@ export class MemberUnfitError extends QuorateError {
   static override readonly reason = 'MEMBER_UNFIT';
   declare readonly reason: 'MEMBER_UNFIT';
 }
-/** The namespace is in another shard. This client follows that by itself. */
+/** The namespace is in another shard. This client redirects automatically. */
 export class WrongShardError extends QuorateError {
   static override readonly reason = 'WRONG_SHARD';
   declare readonly reason: 'WRONG_SHARD';
@@ -358,7 +358,7 @@ export class PartitionRequiredError extends QuorateError {
   static override readonly reason = 'PARTITION_REQUIRED';
   declare readonly reason: 'PARTITION_REQUIRED';
 }
-/** A transaction spans partitions, or has keys beside a partitioned lease without `job.local()`. */
+/** A transaction spans partitions, or mixes KV keys and a partitioned lease without `job.local()`. */
 export class CrossPartitionError extends QuorateError {
   static override readonly reason = 'CROSS_PARTITION';
   declare readonly reason: 'CROSS_PARTITION';

@@ -20,7 +20,7 @@ export interface QueueSettings {
   maxBytes?: number;
   /** The overflow policy of a queue that has `maxLength` or `maxBytes`. Default: reject. */
   onFull?: 'reject' | 'drop_oldest';
-  /** The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default: no tracing. */
+  /** The size of the message history kept for `quorate trace`, 64 KiB to 1 GiB. Default: no tracing. */
   traceBytes?: number;
   /**
    * How new batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes.
@@ -30,7 +30,7 @@ export interface QueueSettings {
   /** Whether each message starts a run of a workflow. Fixed when the queue is created. */
   workflow?: boolean;
   /**
-   * How long a `workflow` keeps a finished run, whose id cannot start another until then. Default: 7
+   * How long a `workflow` keeps a finished run. Its id cannot be reused during that time. Default: 7
    * days.
    */
   keepRuns?: number;
@@ -41,8 +41,8 @@ export interface QueueSettings {
   /** The id of a registered schema that every published body must match. Default: no schema. */
   schemaId?: number;
   /**
-   * Whether every published body must name a version of the subject QUEUE-value, as those of Kafka's
-   * serializers do, and match it.
+   * Whether each body must start with a schema id of the subject QUEUE-value, as Kafka's serializers
+   * write it, and match that schema.
    */
   schemaPrefix?: boolean;
   // end generated
@@ -77,9 +77,9 @@ export interface SubscriptionSettings {
   order?: 'none' | 'key' | 'total';
   /** The length of a lease. Default: 30 seconds. */
   lease?: number;
-  /** The largest random reduction of a backoff. Default: 20. */
+  /** The largest random reduction of a retry backoff, in percent. Default: 20. */
   jitterPercent?: number;
-  /** A message that has failed this often is exhausted. Default: no limit. */
+  /** The number of failed attempts after which a message is exhausted. Default: no limit. */
   maxAttempts?: number;
   /** What happens to an exhausted message. Requires `maxAttempts`. Default: park. */
   onExhausted?: 'park' | 'park_key' | 'block' | 'discard';
@@ -91,17 +91,17 @@ export interface SubscriptionSettings {
   autoAck?: boolean;
   /** The maximum backlog, in messages. Default: no limit. */
   maxLag?: number;
-  /** The overflow policy. Requires `maxLag`. Default: reject. */
+  /** The overflow policy for a backlog at its limit. Requires `maxLag`. Default: reject. */
   onLag?: 'reject' | 'drop_oldest';
   /** How long a finished message with an id keeps its status and result. Default: not at all. */
   keepStatus?: number;
   /** The most deliveries per `ratePeriod`, across all consumers. Default: no limit. */
   rate?: number;
-  /** An update that gives `rate` without it restores the default. Default: 1 second. */
+  /** The period of `rate`. An update that sets `rate` without it restores the default. Default: 1 second. */
   ratePeriod?: number;
   /**
-   * The most deliveries at once after an idle time. An update that gives `rate` without it restores the
-   * default. Default: those of 100 ms, and at least 1.
+   * The most deliveries at once after an idle time. An update that sets `rate` without it restores the
+   * default. Default: 100 ms worth of deliveries, at least 1.
    */
   burst?: number;
   /** The most messages that are leased at the same time, across all consumers. Default: no limit. */

@@ -242,7 +242,7 @@ class SequenceGapError(QuorateError):
 
 
 class ReceiptForgottenError(QuorateError):
-    """The producer requested a receipt that it had already confirmed."""
+    """The producer resent a request whose receipt it had already acknowledged."""
 
 
 class UnknownConsumerError(QuorateError):
@@ -310,7 +310,7 @@ class MemberUnfitError(QuorateError):
 
 
 class WrongShardError(QuorateError):
-    """The namespace is in another shard. This client follows that by itself."""
+    """The namespace is in another shard. This client redirects automatically."""
 
 
 class ClientTooOldError(QuorateError):
@@ -346,7 +346,7 @@ class PartitionRequiredError(QuorateError):
 
 
 class CrossPartitionError(QuorateError):
-    """A transaction spans partitions, or has keys beside a partitioned lease without `job.local()`."""
+    """A transaction spans partitions, or mixes KV keys and a partitioned lease without `job.local()`."""
 
 
 class TooFewPartitionsError(QuorateError):

@@ -180,9 +180,9 @@ class SubscriptionOptions(TypedDict, total=False):
     lease: Duration | None
     """The length of a lease. Default: 30 seconds."""
     jitter_percent: int | None
-    """The largest random reduction of a backoff. Default: 20."""
+    """The largest random reduction of a retry backoff, in percent. Default: 20."""
     max_attempts: int | None
-    """A message that has failed this often is exhausted. Default: no limit."""
+    """The number of failed attempts after which a message is exhausted. Default: no limit."""
     on_exhausted: Literal["park", "park_key", "block", "discard"] | None
     """What happens to an exhausted message. Requires `max_attempts`. Default: park."""
     max_deaths: int | None
@@ -194,16 +194,16 @@ class SubscriptionOptions(TypedDict, total=False):
     max_lag: int | None
     """The maximum backlog, in messages. Default: no limit."""
     on_lag: Literal["reject", "drop_oldest"] | None
-    """The overflow policy. Requires `max_lag`. Default: reject."""
+    """The overflow policy for a backlog at its limit. Requires `max_lag`. Default: reject."""
     keep_status: Duration | None
     """How long a finished message with an id keeps its status and result. Default: not at all."""
     rate: int | None
     """The most deliveries per `rate_period`, across all consumers. Default: no limit."""
     rate_period: Duration | None
-    """An update that gives `rate` without it restores the default. Default: 1 second."""
+    """The period of `rate`. An update that sets `rate` without it restores the default. Default: 1 second."""
     burst: int | None
-    """The most deliveries at once after an idle time. An update that gives `rate` without it restores the
-    default. Default: those of 100 ms, and at least 1."""
+    """The most deliveries at once after an idle time. An update that sets `rate` without it restores the
+    default. Default: 100 ms worth of deliveries, at least 1."""
     max_concurrency: int | None
     """The most messages that are leased at the same time, across all consumers. Default: no limit."""
     limit_per: str | None
@@ -228,14 +228,14 @@ class QueueOptions(SubscriptionOptions, total=False):
     on_full: Literal["reject", "drop_oldest"] | None
     """The overflow policy of a queue that has `max_length` or `max_bytes`. Default: reject."""
     trace_bytes: int | None
-    """The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default: no tracing."""
+    """The size of the message history kept for `quorate trace`, 64 KiB to 1 GiB. Default: no tracing."""
     compression: Literal["none", "lz4", "zstd"] | None
     """How new batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes.
     Default: lz4."""
     workflow: bool | None
     """Whether each message starts a run of a workflow. Fixed when the queue is created."""
     keep_runs: Duration | None
-    """How long a `workflow` keeps a finished run, whose id cannot start another until then. Default: 7
+    """How long a `workflow` keeps a finished run. Its id cannot be reused during that time. Default: 7
     days."""
     journal_entries: int | None
     """A run of a `workflow` parks once its journal has this many entries. Default: 25,000."""
@@ -244,8 +244,8 @@ class QueueOptions(SubscriptionOptions, total=False):
     schema_id: int | None
     """The id of a registered schema that every published body must match. Default: no schema."""
     schema_prefix: bool | None
-    """Whether every published body must name a version of the subject QUEUE-value, as those of Kafka's
-    serializers do, and match it."""
+    """Whether each body must start with a schema id of the subject QUEUE-value, as Kafka's serializers
+    write it, and match that schema."""
     # end generated
     retain: Retain | None
     routes: Sequence[str] | None

@@ -12,7 +12,7 @@ use crate::{Failure, choices, units};
 pub(super) struct CreateFlags {
     // generated: create-flags queue ..on_full
     /// The time to live of new messages that have none of their own, counted from when they
-    /// become due; 0: no expiry [default: no expiry].
+    /// become due. 0 means no expiry [default: no expiry].
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     ttl: Option<Duration>,
     /// Whether messages may have priorities. Requires `--order` none in every subscription.
@@ -43,7 +43,7 @@ pub(super) struct CreateFlags {
     #[arg(long, value_name = "PATTERN")]
     route: Vec<String>,
     // generated: create-flags queue trace_bytes..
-    /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB; for
+    /// The size of the message history kept for `quorate trace`, 64 KiB to 1 GiB; for
     /// example 64MiB [default: no tracing].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     trace: Option<u64>,
@@ -54,8 +54,8 @@ pub(super) struct CreateFlags {
     /// Whether each message starts a run of a workflow. Fixed when the queue is created.
     #[arg(long)]
     workflow: bool,
-    /// How long a `--workflow` keeps a finished run, whose id cannot start another until
-    /// then; 0: 7 days [default: 7 days].
+    /// How long a `--workflow` keeps a finished run. Its id cannot be reused during that
+    /// time. 0 means 7 days [default: 7 days].
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     keep_runs: Option<Duration>,
     /// A run of a `--workflow` parks once its journal has this many entries; at least 1
@@ -70,8 +70,8 @@ pub(super) struct CreateFlags {
     /// [default: no schema].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     schema_id: Option<u64>,
-    /// Whether every published body must name a version of the subject QUEUE-value, as
-    /// those of Kafka's serializers do, and match it.
+    /// Whether each body must start with a schema id of the subject QUEUE-value, as Kafka's
+    /// serializers write it, and match that schema.
     #[arg(long)]
     schema_prefix: bool,
     // end generated
@@ -104,16 +104,16 @@ impl CreateFlags {
 pub(super) struct UpdateFlags {
     // generated: update-flags queue ..on_full
     /// The time to live of new messages that have none of their own, counted from when they
-    /// become due; 0: no expiry.
+    /// become due. 0 means no expiry.
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     ttl: Option<Duration>,
     /// Whether messages may have priorities. Requires `--order` none in every subscription.
     #[arg(long, value_name = "BOOL")]
     priorities: Option<bool>,
-    /// The maximum backlog of any one subscription, in messages; 0: no limit.
+    /// The maximum backlog of any one subscription, in messages. 0 means no limit.
     #[arg(long, value_name = "N")]
     max_length: Option<u64>,
-    /// The maximum backlog of any one subscription, in bytes; 0: no limit.
+    /// The maximum backlog of any one subscription, in bytes. 0 means no limit.
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     max_bytes: Option<u64>,
     /// The overflow policy of a queue that has `--max-length` or `--max-bytes`.
@@ -135,8 +135,8 @@ pub(super) struct UpdateFlags {
     #[arg(long, conflicts_with = "route")]
     no_routes: bool,
     // generated: update-flags queue trace_bytes..
-    /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB; 0: no
-    /// tracing.
+    /// The size of the message history kept for `quorate trace`, 64 KiB to 1 GiB. 0 means
+    /// no tracing.
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     trace: Option<u64>,
     /// How new batches of 4 KiB or more are stored and replicated. Limits count
@@ -146,21 +146,23 @@ pub(super) struct UpdateFlags {
     /// Whether each message starts a run of a workflow. Fixed when the queue is created.
     #[arg(long, value_name = "BOOL")]
     workflow: Option<bool>,
-    /// How long a `--workflow` keeps a finished run, whose id cannot start another until
-    /// then; 0: 7 days.
+    /// How long a `--workflow` keeps a finished run. Its id cannot be reused during that
+    /// time. 0 means 7 days.
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     keep_runs: Option<Duration>,
-    /// A run of a `--workflow` parks once its journal has this many entries; 0: 25,000.
+    /// A run of a `--workflow` parks once its journal has this many entries. 0 means
+    /// 25,000.
     #[arg(long, value_name = "N")]
     journal_entries: Option<u64>,
-    /// A run of a `--workflow` parks once its journal has this size; 0: 64 MiB.
+    /// A run of a `--workflow` parks once its journal has this size. 0 means 64 MiB.
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     journal_bytes: Option<u64>,
-    /// The id of a registered schema that every published body must match; 0: no schema.
+    /// The id of a registered schema that every published body must match. 0 means no
+    /// schema.
     #[arg(long, value_name = "N")]
     schema_id: Option<u64>,
-    /// Whether every published body must name a version of the subject QUEUE-value, as
-    /// those of Kafka's serializers do, and match it.
+    /// Whether each body must start with a schema id of the subject QUEUE-value, as Kafka's
+    /// serializers write it, and match that schema.
     #[arg(long, value_name = "BOOL")]
     schema_prefix: Option<bool>,
     // end generated

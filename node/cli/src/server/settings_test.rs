@@ -25,7 +25,10 @@ fn table() -> String {
             .unwrap_or_default()
             .replace('|', "\\|");
         let default = default(key).map_or_else(String::new, |default| format!("`{default}`"));
-        format!("| `{key}` | `{}` | {default} | {help} |\n", variable(key))
+        format!(
+            "| `{key}` | `{}` | {default} | {help} |\n",
+            env_variable_name(key)
+        )
     };
     KEYS.iter()
         .map(row)

@@ -86,7 +86,7 @@ reasons! {
     ProducerFenced = "PRODUCER_FENCED", false, "use only one producer per session name";
     /// An earlier batch is missing or was rejected.
     SequenceGap = "SEQUENCE_GAP", false, "resend, starting from the first batch without a receipt";
-    /// The producer requested a receipt that it had already confirmed.
+    /// The producer resent a request whose receipt it had already acknowledged.
     ReceiptForgotten = "RECEIPT_FORGOTTEN", false, "do not resend a request after acknowledging its receipt with acked_seq";
     /// The consumer session ended.
     UnknownConsumer = "UNKNOWN_CONSUMER", false, "attach with a new session";
@@ -121,7 +121,7 @@ reasons! {
     VersionNotRead = "VERSION_NOT_READ", false, "upgrade or remove the member; `quorate cluster version` lists each member's versions";
     /// The member is unreachable or not eligible for the operation.
     MemberUnfit = "MEMBER_UNFIT", true, "check `quorate cluster status`, then retry or choose another member";
-    /// The namespace is in another shard. This client follows that by itself.
+    /// The namespace is in another shard. This client redirects automatically.
     WrongShard = "WRONG_SHARD", false, "send the request again with that shard in the `quorate-shard` header";
     /// The request names no shard, and needs one. This client always names one.
     ClientTooOld = "CLIENT_TOO_OLD", false, "upgrade the client, or set the `quorate-shard` header";
@@ -141,7 +141,7 @@ reasons! {
     /// The call needs one partition of a partitioned queue. Make it through
     /// `client.partition(n)`.
     PartitionRequired = "PARTITION_REQUIRED", false, "name a partition, for example with --partition";
-    /// A transaction spans partitions, or has keys beside a partitioned lease without
+    /// A transaction spans partitions, or mixes KV keys and a partitioned lease without
     /// `job.local()`.
     CrossPartition = "CROSS_PARTITION", false, "give the queues the same number of partitions: `quorate queue update --partitions P --remap-keys`";
     /// The namespace has fewer partitions than the queue needs.

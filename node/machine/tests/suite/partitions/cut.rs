@@ -219,7 +219,7 @@ fn parked_messages_hold_the_partitions_only_if_they_hold_their_key() {
         );
         cluster.define(PartitionQueue {
             releases: true,
-            ..cut()
+            ..partition_keeping_key_order()
         });
         assert_eq!(cluster.lease_with_credit(1, 1).len(), 1);
     }
@@ -254,7 +254,7 @@ fn message_from_before_the_cut_is_redriven_only_after_a_release() {
     assert_eq!(cluster.ok(0, redrive(later)), one);
     cluster.define(PartitionQueue {
         releases: true,
-        ..cut()
+        ..partition_keeping_key_order()
     });
     assert_eq!(cluster.ok(0, redrive(0)), one);
 }

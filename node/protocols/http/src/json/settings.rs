@@ -125,10 +125,10 @@ macro_rules! with_delivery {
             #[serde(skip_serializing_if = "Option::is_none")]
             backoff_last_ms: Option<u64>,
             // generated: http-fields subscription jitter_percent..on_lag
-            /// The largest random reduction of a backoff. Default: 20.
+            /// The largest random reduction of a retry backoff, in percent. Default: 20.
             #[serde(skip_serializing_if = "Option::is_none")]
             jitter_percent: Option<u32>,
-            /// A message that has failed this often is exhausted. Default: no limit.
+            /// The number of failed attempts after which a message is exhausted. Default: no limit.
             #[serde(skip_serializing_if = "Option::is_none")]
             max_attempts: Option<u32>,
             /// What happens to an exhausted message. Requires `max_attempts`. Default: park.
@@ -147,7 +147,7 @@ macro_rules! with_delivery {
             /// The maximum backlog, in messages. Default: no limit.
             #[serde(skip_serializing_if = "Option::is_none")]
             max_lag: Option<u64>,
-            /// The overflow policy. Requires `max_lag`. Default: reject.
+            /// The overflow policy for a backlog at its limit. Requires `max_lag`. Default: reject.
             #[serde(skip_serializing_if = "Option::is_none")]
             on_lag: Option<OnFull>,
             // end generated
@@ -213,7 +213,7 @@ with_delivery! {
         #[serde(skip_serializing_if = "Option::is_none")]
         routes: Option<Vec<String>>,
         // generated: http-fields queue trace_bytes..trace_bytes
-        /// The size of the history that is kept for `quorate trace`, 64 KiB to 1 GiB. Default:
+        /// The size of the message history kept for `quorate trace`, 64 KiB to 1 GiB. Default:
         /// no tracing.
         #[serde(skip_serializing_if = "Option::is_none")]
         trace_bytes: Option<u64>,
@@ -227,8 +227,8 @@ with_delivery! {
         /// update that leaves it out keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         workflow: Option<bool>,
-        /// How long a `workflow` keeps a finished run, whose id cannot start another until
-        /// then. Default: 7 days. An update that leaves it out keeps it.
+        /// How long a `workflow` keeps a finished run. Its id cannot be reused during that
+        /// time. Default: 7 days. An update that leaves it out keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         keep_runs_ms: Option<u64>,
         /// A run of a `workflow` parks once its journal has this many entries. Default: 25,000.
@@ -243,9 +243,8 @@ with_delivery! {
         /// schema. An update that leaves it out keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         schema_id: Option<u64>,
-        /// Whether every published body must name a version of the subject QUEUE-value, as
-        /// those of Kafka's serializers do, and match it. An update that leaves it out keeps
-        /// it.
+        /// Whether each body must start with a schema id of the subject QUEUE-value, as Kafka's
+        /// serializers write it, and match that schema. An update that leaves it out keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         schema_prefix: Option<bool>,
         // end generated
