@@ -2,33 +2,41 @@
 //! they expire.
 
 use futures::{StreamExt as _, stream};
+use tokio::time::Instant;
 
 use crate::declare::OWNER_LABEL;
-use crate::exception::{NOT_FOUND, RESOURCE_LOCKED};
+use crate::exception::{CONNECTION_FORCED, Exception, NOT_FOUND, RESOURCE_LOCKED};
 use crate::limits::EXCLUSIVE_EXPIRY;
 use crate::shared::ConnectionState;
 
 const CONCURRENCY: usize = 32;
 
-/// Periodically renews the connection's exclusive queues. Never returns.
-pub(super) async fn renew(shared: &ConnectionState) {
+/// Periodically renews the connection's exclusive queues. Returns if one has expired during an
+/// outage of the cluster: the connection must then end too, so that its client learns of the loss.
+pub(super) async fn renew(shared: &ConnectionState) -> Exception {
+    let mut renewed_at = Instant::now();
     loop {
         tokio::time::sleep(EXCLUSIVE_EXPIRY / 4).await;
+        let began = Instant::now();
         let all = shared.exclusive.lock().clone();
-        let each = |(name, needs_renewal): (String, bool)| async move {
+        let is_lost = |(name, needs_renewal): (String, bool)| async move {
             match shared.queue(&name).await {
                 Ok(queue) if needs_renewal && queue.consumers == 0 => {
                     drop(shared.vhost.client.topology().renew_queue(&name).await)
                 }
                 Err(why) if [NOT_FOUND, RESOURCE_LOCKED].contains(&why.code) => {
-                    shared.exclusive.lock().remove(&name);
+                    return shared.exclusive.lock().remove(&name).is_some() && needs_renewal;
                 }
                 _ => {}
             }
+            false
         };
-        stream::iter(all)
-            .for_each_concurrent(CONCURRENCY, each)
-            .await;
+        let lost = stream::iter(all).map(is_lost).buffer_unordered(CONCURRENCY);
+        let lost: Vec<bool> = lost.collect().await;
+        if lost.contains(&true) && renewed_at.elapsed() >= EXCLUSIVE_EXPIRY {
+            return CONNECTION_FORCED.with("an exclusive queue expired while the cluster was down");
+        }
+        renewed_at = began;
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) async fn wait_until_ended(
         biased;
         () = shared.closing.cancelled() => None,
         () = host.stopping.cancelled() => Some(CONNECTION_FORCED.with("the node is shutting down")),
-        () = exclusive::renew(shared) => None,
+        why = exclusive::renew(shared) => Some(why),
         why = Box::pin(wait_until_revoked(&shared.vhost, &listing, occupation)) => Some(why),
         () = shared.memory.wait_until_stalled(&shared.outbox) => {
             Some(RESOURCE_ERROR.with("the client does not read, and others wait for memory"))
