@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_proto::v1;
 use quorate_proto::v1::mqtt_sessions_client::MqttSessionsClient;
+use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 use crate::calls::Caller;
@@ -116,12 +117,14 @@ impl Session {
     }
 
     /// Takes the session from any other connection. An expiry of `u32::MAX` means forever.
+    /// `None` if a connection that began after `connected_at` has opened it.
     pub async fn open(
         &self,
+        connected_at: Instant,
         clean_start: bool,
         expiry_seconds: u32,
         will: Option<Will>,
-    ) -> Result<Opened, Error> {
+    ) -> Result<Option<Opened>, Error> {
         let request = v1::OpenMqttSessionRequest {
             clean_start,
             expiry_seconds,
@@ -133,7 +136,7 @@ impl Session {
             }),
             ..Default::default()
         };
-        let (event, hold) = self.hold(request).await?;
+        let (event, hold) = self.hold(request, connected_at).await?;
         let subscriptions = event.subscriptions.into_iter().map(|it| Subscription {
             filter: it.filter,
             options: it.options as u8,
@@ -141,13 +144,13 @@ impl Session {
             is_withheld: it.withheld,
             needs_retained: it.needs_retained,
         });
-        Ok(Opened {
+        Ok((!event.lost).then(|| Opened {
             present: event.present,
             version: event.version,
             subscriptions: subscriptions.collect(),
             packets: event.packets,
             hold,
-        })
+        }))
     }
 
     /// Reclaims the session after its stream was interrupted; `None` if the connection has lost the
@@ -157,20 +160,25 @@ impl Session {
             resume: true,
             ..Default::default()
         };
-        let (event, hold) = self.hold(request).await?;
+        let (event, hold) = self.hold(request, Instant::now()).await?;
         Ok((!event.lost).then_some(hold))
     }
 
     async fn hold(
         &self,
         mut request: v1::OpenMqttSessionRequest,
+        connected_at: Instant,
     ) -> Result<(v1::MqttSessionEvent, Hold), Error> {
         request.namespace = self.calls.namespace();
         request.holder = Some(self.holder.clone());
         let request = &request;
         let attempt = |channel, _| async move {
             let mut client = MqttSessionsClient::new(channel);
-            let mut events = client.open(request.clone()).await?.into_inner();
+            let request = v1::OpenMqttSessionRequest {
+                age_ms: connected_at.elapsed().as_millis() as u64,
+                ..request.clone()
+            };
+            let mut events = client.open(request).await?.into_inner();
             let first = events.message().await?;
             let first = first.ok_or_else(|| Status::unavailable("the stream ended early"))?;
             Ok((first, Hold { events }))

@@ -237,7 +237,7 @@ pub struct RelayResponse {
     /// For a probe through exchanges: the encoded queues that its messages reach.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub routes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// For each of those messages, the delay that its exchange gives it; 0: none.
+    /// For each of those messages, the delay that its exchange gives it; 0 means none.
     #[prost(uint64, repeated, tag = "5")]
     pub delays_ms: ::prost::alloc::vec::Vec<u64>,
     /// The taken parcels with messages that have not reached their last partition.

@@ -11810,6 +11810,10 @@ pub struct OpenMqttSessionRequest {
     /// connection.
     #[prost(bool, tag = "6")]
     pub resume: bool,
+    /// How long ago the gateway received the client's CONNECT. It never takes the
+    /// session from a connection that is newer.
+    #[prost(uint64, tag = "7")]
+    pub age_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MqttSessionEvent {
@@ -12547,10 +12551,10 @@ pub struct QueueOptions {
     /// Deletes the queue when its last consumer leaves.
     #[prost(bool, tag = "2")]
     pub auto_delete: bool,
-    /// Deletes the queue after this long without consumers or renewal; 0: never.
+    /// Deletes the queue after this long without consumers or renewal; 0 means never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// Exchanges lower higher priorities to this; 0: no limit.
+    /// Exchanges lower higher priorities to this; 0 means no limit.
     #[prost(uint32, tag = "4")]
     pub max_priority: u32,
     /// Exchanges give a message without a key the value of this header; if it is

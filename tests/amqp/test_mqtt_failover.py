@@ -2,18 +2,21 @@
 
 import itertools
 import random
+import socket
 import struct
 import threading
+import time
 from collections import Counter
 from contextlib import closing, suppress
 
 import pytest
-from conformance.harness.common import until
+from conformance.harness.common import PATIENCE, until
 from conformance.harness.queue import Queue
 
 from harness.broker import running
-from harness.mqtt import Mqtt
-from harness.mqtt_packets import PUBCOMP, PUBLISH, PUBREC, PUBREL, Message
+from harness.client import Client, refused, unique
+from harness.mqtt import Mqtt, letters
+from harness.mqtt_packets import PUBCOMP, PUBLISH, PUBREC, PUBREL, Message, encode_connect
 
 KEPT = {"clean": False, "session_expiry": 3600}
 
@@ -125,3 +128,53 @@ def test_messages_and_wills_happen_once_while_nodes_die(kills):
             client.disconnect()
         assert Counter(wills.values()) == Counter(dead)
         print(writer.sent, "messages")
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_connect_that_waited_on_a_frozen_node_does_not_clean_a_newer_session(trio, mqtt, is_closed):
+    leader, name = trio.leader(), unique().replace(".", "-")
+    frozen = next(node for node in trio.nodes if node is not leader)
+    frozen.pause()
+    with socket.create_connection(("127.0.0.1", frozen.mqtt_port), PATIENCE) as old:
+        try:
+            old.sendall(encode_connect(name, 5))
+            if is_closed:
+                old.shutdown(socket.SHUT_WR)
+            # A shorter pause is not noticed, and no client gives up that soon.
+            time.sleep(3)
+            device = mqtt(name, leader, **KEPT)
+            device.subscribe(name)
+            device.disconnect()
+            mqtt(via=leader).publish(name, b"a")
+        finally:
+            frozen.resume()
+        answer = old.recv(4)
+    assert not answer or answer[3] >= 0x80
+    assert letters(mqtt(name, leader, **KEPT).receive()) == "a"
+
+
+@pytest.mark.full
+def test_connected_clients_keep_their_sessions_while_the_leader_has_no_majority(mqtt):
+    with running(3) as cluster:
+        leader = cluster.leader()
+        readers = [mqtt(f"reader-{nth}", leader) for nth in range(20)]
+        for reader in readers:
+            reader.subscribe("news")
+        followers = [node for node in cluster.nodes if node is not leader]
+        for node in followers:
+            node.kill()
+        # Longer than the leader's patience and the sessions' grace period together.
+        time.sleep(18)
+        cluster.heal()
+        mqtt(via=leader).publish("news", b"a")
+        assert {letters(reader.receive()) for reader in readers} == {"a"}
+
+
+@pytest.mark.full
+def test_an_amqp_connection_ends_if_its_exclusive_queue_expired_in_an_outage():
+    with running(3) as cluster, closing(Client(cluster.leader().port)) as client:
+        client.channel.queue_declare("", exclusive=True)
+        with cluster.without_quorum():
+            time.sleep(70)
+        with refused(320, "expired"):
+            client.connection.sleep(PATIENCE)

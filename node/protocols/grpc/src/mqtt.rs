@@ -35,6 +35,7 @@ impl MqttSessions for Api {
                 delay_seconds: will.delay_seconds,
             }),
             resume: request.resume,
+            age_ms: request.age_ms,
             transport,
         };
         let connection = connection_in(request.holder);

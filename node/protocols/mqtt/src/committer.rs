@@ -26,6 +26,8 @@ use crate::stored::StoredSession;
 
 /// How often a commit is retried while a queue, a quota or the disk is full.
 const BLOCKED_RETRY: Duration = Duration::from_millis(500);
+/// A large message is retried less often, because each attempt is written to the Raft log.
+const BLOCKED_BYTES_PER_SECOND: u32 = 1 << 20;
 /// How long a blocked commit is retried. Meanwhile the reader may be paused, and cannot notice a
 /// dead client.
 const BLOCKED_MAX: Duration = Duration::from_secs(30);
@@ -51,6 +53,15 @@ pub(crate) enum Step {
 }
 
 impl Step {
+    /// How long to wait before a blocked commit is retried.
+    fn retry_interval(&self) -> Duration {
+        let Self::Publish(message) = self else {
+            return BLOCKED_RETRY;
+        };
+        let bytes = message.stored.message.value.len() as u64;
+        BLOCKED_RETRY.max(Duration::from_secs(bytes) / BLOCKED_BYTES_PER_SECOND)
+    }
+
     /// Whether this step is part of a delivery to the client, rather than a publish from it.
     fn is_outbound(&self) -> bool {
         !matches!(
@@ -205,8 +216,8 @@ impl Committer {
                 // The client cannot be sent an error for this step, so retry it until there is
                 // space.
                 _ if is_full && may_wait => {
-                    self.pause = BLOCKED_RETRY;
-                    self.patience -= BLOCKED_RETRY;
+                    self.pause = step.retry_interval();
+                    self.patience = self.patience.saturating_sub(self.pause);
                 }
                 _ => return Err(error.into()),
             },

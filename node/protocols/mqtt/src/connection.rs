@@ -9,7 +9,7 @@ use quorate_gateway::Outbox;
 use quorate_gateway::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::GatewayState;
@@ -23,6 +23,9 @@ use crate::reader::{End, Reader};
 /// How long a connection keeps reading after another takes over its session, or when the node
 /// stops. Its client may have sent messages and `DISCONNECT` just before.
 const LAST_READ: Duration = Duration::from_millis(20);
+/// An unanswered `CONNECT` of this age is dropped once its socket is closed. A younger one is still
+/// served, because some clients publish and close without waiting for `CONNACK`.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 /// How long the writer keeps its buffers without output.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
 
@@ -69,8 +72,18 @@ async fn open(
     if connect.keep_alive_seconds > 0 {
         reader.silence_max = Duration::from_millis(1500) * connect.keep_alive_seconds.into();
     }
-    let opened = handshake::open(Arc::clone(gateway), connect, output).await?;
-    Ok(Box::new(opened))
+    let connected_at = gateway.pauses.earliest_arrival();
+    let abandoned = async {
+        sleep_until(connected_at + ABANDONED_AFTER).await;
+        reader.wait_until_closed().await;
+    };
+    tokio::select! {
+        biased;
+        () = abandoned => Err(End::Lost),
+        opened = handshake::open(Arc::clone(gateway), connect, connected_at, output) => {
+            Ok(Box::new(opened?))
+        }
+    }
 }
 
 async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened>) {

@@ -9,6 +9,7 @@ use quorate_client::mqtt::{Hold, Will};
 use quorate_gateway::{Credentials, Memory};
 use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, check_topic, is_client_id};
 use quorate_terms::names::{is_name, namespace_of_vhost};
+use tokio::time::Instant;
 
 use crate::GatewayState;
 use crate::clients::Login;
@@ -34,6 +35,7 @@ pub(crate) struct Opened {
 pub(crate) async fn open(
     gateway: Arc<GatewayState>,
     connect: Connect,
+    connected_at: Instant,
     output: &mut Output,
 ) -> Result<Opened> {
     let version = output.encoder.version;
@@ -57,11 +59,17 @@ pub(crate) async fn open(
     });
     let found = stored
         .calls
-        .open(connect.clean_start, expiry_seconds, will)
+        .open(connected_at, connect.clean_start, expiry_seconds, will)
         .await;
     let found = found.map_err(|error| match error.reason() {
         Some(Reason::Unauthenticated) if login.credentials.is_some() => bad_credentials(),
         _ => error.into(),
+    })?;
+    let found = found.ok_or_else(|| {
+        Fault::new(
+            Code::SERVER_BUSY,
+            "the client has connected again meanwhile",
+        )
     })?;
     gateway.clients.keep(&stored.client);
 

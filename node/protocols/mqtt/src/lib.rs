@@ -15,6 +15,7 @@ pub mod limits;
 mod message;
 mod output;
 pub mod packet;
+mod pauses;
 mod reader;
 mod session;
 mod stored;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 
 use clients::Clients;
 pub use fault::Fault;
+use pauses::Pauses;
 use quorate_budget::node::SessionBudgets;
 use quorate_client::{BoxedIo, ClientBuilder, Random};
 use quorate_gateway::Admission;
@@ -59,6 +61,7 @@ pub struct Gateway {
 struct GatewayState {
     clients: Clients,
     budgets: SessionBudgets,
+    pauses: Pauses,
     random: Arc<dyn Random>,
     stopping: CancellationToken,
 }
@@ -73,6 +76,7 @@ impl Gateway {
         let state = GatewayState {
             clients: Clients::new(Box::new(builder), config.logins_max),
             budgets: config.budgets,
+            pauses: Pauses::start(),
             random,
             stopping: CancellationToken::new(),
         };

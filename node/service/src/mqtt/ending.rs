@@ -230,6 +230,11 @@ impl Service {
                 biased;
                 _ = leadership.changed() => {}
                 _ = moves.changed() => {}
+                // No connection can hold its session meanwhile. Starting again afterwards gives
+                // each a new grace period.
+                () = served.shard.replica.await_cut_off() => {
+                    tokio::time::sleep(Duration::from_millis(PAUSE_MS)).await;
+                }
                 () = self.process_session_deadlines(&served) => {}
             }
         }

@@ -61,6 +61,8 @@ pub struct Open {
     /// Reopens a lost [`Hold`] for the same connection. It never takes the session from another
     /// connection.
     pub resume: bool,
+    /// How long ago the gateway received the client's `CONNECT`.
+    pub age_ms: u64,
     /// The gateway's connection that carries the request.
     pub transport: Option<ConnectionId>,
 }
@@ -83,7 +85,8 @@ pub struct Opened {
 
 impl Service {
     /// Opens or takes over the client's session for this connection. Returns `None` if
-    /// `open.resume` is set and the connection has lost the session meanwhile.
+    /// `open.resume` is set and the connection has lost the session meanwhile, or if a newer
+    /// connection has opened it.
     ///
     /// # Errors
     /// See [`CommandError`]. The request may be repeated.
@@ -114,10 +117,18 @@ impl Service {
                     more => shares.extend(more?),
                 }
             }
+            let connected_ms = served.shard.time.now_ms().saturating_sub(open.age_ms);
+            // A client that got no answer may have connected elsewhere and carried on. Its old
+            // `CONNECT` must not clean that session, nor may its old packets be stored again.
+            let is_outdated =
+                |row: &Row| row.connection != connection.number && row.connected_ms > connected_ms;
             if !open.resume {
                 self.check_open(context, &open).await?;
                 let previous = served.mqtt_sessions.holder(&id);
                 if let Some(previous) = previous.filter(|it| it.connection != connection.number) {
+                    if is_outdated(&Session::load(self, context, &id.1).await?.row) {
+                        return Ok(None);
+                    }
                     previous.evicted.cancel();
                     let _ = tokio::time::timeout(HANDOVER_TIMEOUT, previous.gone.cancelled()).await;
                 }
@@ -129,12 +140,15 @@ impl Service {
             if open.resume && !(is_holder && session.is_unchanged(connection).await?) {
                 return Ok(None);
             }
+            if is_outdated(&session.row) {
+                return Ok(None);
+            }
             if !is_holder {
                 // Set the deadline before the write, which may take effect even if this request is
                 // cancelled.
                 let at_ms = session.now_ms()? + GRACE_MS;
                 served.mqtt_sessions.set_deadline(&id, Some(at_ms));
-                session.take_over(connection, open).await?;
+                session.take_over(connection, open, connected_ms).await?;
             }
             let listed = self.add_gateway_connection(context, "mqtt", &connection.client_id);
             let holder = served.mqtt_sessions.hold(id.clone(), connection.number);
@@ -233,7 +247,12 @@ impl Service {
 }
 
 impl Session {
-    async fn take_over(&mut self, connection: &Connection, open: Open) -> Result<(), CommandError> {
+    async fn take_over(
+        &mut self,
+        connection: &Connection,
+        open: Open,
+        connected_ms: u64,
+    ) -> Result<(), CommandError> {
         let is_new = self.version == 0;
         if is_new {
             let shard = self.service.shard(&self.context)?;
@@ -253,6 +272,8 @@ impl Session {
             connection: connection.number,
             owner,
             expiry_seconds: open.expiry_seconds,
+            // A time in the future would lock the client out.
+            connected_ms: connected_ms.min(self.now_ms()?),
             closed_ms: 0,
             will: open.will,
             was_present: self.version != 0,

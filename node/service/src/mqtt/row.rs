@@ -86,6 +86,9 @@ pub(super) struct Row {
     /// open gets the same answer.
     #[prost(bool, tag = "8")]
     pub(super) was_present: bool,
+    /// When the gateway received the last connection's `CONNECT`, by replicated time.
+    #[prost(uint64, tag = "9")]
+    pub(super) connected_ms: u64,
 }
 
 impl Row {

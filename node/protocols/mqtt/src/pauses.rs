@@ -1,0 +1,63 @@
+//! Notices when the process was frozen, since a `CONNECT` may have waited in its socket meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+const TICK: Duration = Duration::from_millis(500);
+/// A gap this long between ticks is a pause. What piled up during one is read within this time.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+pub(crate) struct Pauses {
+    ticks: Arc<Mutex<Ticks>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Ticks {
+    latest: Instant,
+    /// When the latest pause began and ended.
+    pause: Option<(Instant, Instant)>,
+}
+
+impl Ticks {
+    fn record(&mut self, now: Instant) {
+        if now - self.latest > PAUSE_MIN {
+            self.pause = Some((self.latest, now));
+        }
+        self.latest = now;
+    }
+}
+
+impl Pauses {
+    pub(crate) fn start() -> Self {
+        let ticks = Arc::new(Mutex::new(Ticks {
+            latest: Instant::now(),
+            pause: None,
+        }));
+        let own = Arc::clone(&ticks);
+        let task = tokio::spawn(async move {
+            loop {
+                sleep(TICK).await;
+                own.lock().record(Instant::now());
+            }
+        });
+        Self {
+            ticks,
+            _task: AbortOnDropHandle::new(task),
+        }
+    }
+
+    /// The earliest time at which a packet that was just read may have arrived.
+    pub(crate) fn earliest_arrival(&self) -> Instant {
+        let mut ticks = self.ticks.lock();
+        let now = Instant::now();
+        ticks.record(now);
+        match ticks.pause {
+            Some((began, ended)) if now - ended < PAUSE_MIN => began,
+            _ => now,
+        }
+    }
+}
