@@ -81,11 +81,9 @@ impl Budget {
         self.0.lock().used
     }
 
-    /// Changes the budget's size. Permits beyond it stay valid.
+    /// Changes the size of a budget that nobody waits for. Permits beyond it stay valid.
     fn resize(&self, bytes: usize) {
-        let mut state = self.0.lock();
-        state.total = bytes;
-        state.wake();
+        self.0.lock().total = bytes;
     }
 }
 

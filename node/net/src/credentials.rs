@@ -4,6 +4,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_service::access::credentials::{Credentials, Secret};
 
+/// A gRPC call's credentials: its `authorization` header, or else its client certificate's user.
+pub fn of_call(header: Option<&[u8]>, certified_user: Option<&str>) -> Credentials {
+    match (header, certified_user) {
+        (Some(value), _) => (str::from_utf8(value).ok().filter(|it| it.is_ascii()))
+            .and_then(read)
+            .unwrap_or(Credentials::Unreadable),
+        (None, Some(user)) => Credentials::Certificate(user.to_owned()),
+        (None, None) => Credentials::None,
+    }
+}
+
 /// Parses a token, or a user name and password. Returns `None` for anything else.
 pub fn read(value: &str) -> Option<Credentials> {
     let (scheme, rest) = value.split_once(' ')?;

@@ -82,8 +82,8 @@ impl SpoolFile {
     /// # Errors
     /// The file cannot be shortened. The entry is removed anyway.
     pub fn remove(&mut self, id: u64) -> io::Result<()> {
-        self.free
-            .extend(self.entries.remove(&id).unwrap_or_default());
+        let blocks = self.entries.remove(&id).unwrap_or_default();
+        self.free.extend(&blocks);
         let old_end = self.end;
         while self.end > 0 && self.free.remove(&(self.end - 1)) {
             self.end -= 1;
@@ -91,13 +91,28 @@ impl SpoolFile {
         if self.entries.is_empty() {
             self.file = None;
         }
-        match &self.file {
-            Some(file) if self.end < old_end => {
-                file.set_len(u64::from(self.end) * self.block_bytes as u64)
-            }
-            _ => Ok(()),
+        let Some(file) = &self.file else {
+            return Ok(());
+        };
+        for (offset, bytes) in extents(&blocks, self.block_bytes) {
+            punch_hole(file, offset, bytes as u64);
         }
+        if self.end < old_end {
+            file.set_len(u64::from(self.end) * self.block_bytes as u64)?;
+        }
+        Ok(())
     }
+}
+
+/// Frees a range's disk space. Where that fails, the space is freed when the file shrinks.
+fn punch_hole(file: &File, offset: u64, bytes: u64) {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{FallocateFlags as Flags, fallocate};
+        let _ = fallocate(file, Flags::PUNCH_HOLE | Flags::KEEP_SIZE, offset, bytes);
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = (file, offset, bytes);
 }
 
 /// The offset and length of each run of consecutive blocks.
@@ -117,6 +132,19 @@ mod tests {
     use super::*;
 
     const BLOCK: usize = 4;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn an_entry_at_the_end_of_the_file_does_not_pin_the_disk_space_before_it() {
+        use std::os::unix::fs::MetadataExt as _;
+        let directory = tempfile::tempdir().unwrap();
+        let mut spool = SpoolFile::new(directory.path().into(), 4096);
+        spool.append(1, &vec![1; 16 << 20]).unwrap();
+        spool.append(2, &[2; 4096]).unwrap();
+        spool.remove(1).unwrap();
+        let sectors = spool.file.unwrap().metadata().unwrap().blocks();
+        assert!(sectors * 512 < 4 << 20, "{sectors}");
+    }
 
     proptest! {
         /// Each step is an id and a number of blocks to append to it. 0 blocks means remove the id.

@@ -1,55 +1,37 @@
-//! Holds messages while they arrive, so that a slow sender never makes another one wait.
+//! Holds messages while they arrive, so that a slow sender does not make others wait.
 //!
-//! An upload takes memory only if it is free at once. Otherwise its bytes go to a spool on disk,
-//! where they are charged as they arrive. Only a complete message waits for a protocol's own
-//! budget, so that wait depends on the cluster and never on a client.
+//! An upload takes memory for its whole size if that is free at once. Otherwise its bytes go to a
+//! spool on disk, where they are charged as they arrive. Only a complete message waits for a
+//! protocol's own budget, so that wait depends on the cluster and never on a client.
 //!
-//! The spool is bounded too. Once an owner holds as much of it as is free, its overdue uploads are
-//! ended. If its share still runs out, an upload waits briefly and is then refused.
+//! If the spool has no space either, an upload waits for spool space or for the memory for all its
+//! remaining bytes. With that memory it needs nothing more, so uploads cannot deadlock. Meanwhile,
+//! slow senders that hold space are ended.
 
-mod deadline;
+mod space;
 #[cfg(test)]
 mod tests;
 
-use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::io;
+use std::pin::pin;
 use std::time::Duration;
-use std::{fmt, io};
 
-pub use deadline::Deadline;
+pub use space::{BLOCK_BYTES, Spool, SpoolResult, UploadShare, Uploads};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::{Budget, Permit, Share};
+use crate::Permit;
+use space::SHORT_BYTES_MAX;
 
-const MIB: usize = 1 << 20;
-/// Uploads up to this size have their own memory, so that long ones do not push them to disk.
-const SHORT_BYTES_MAX: usize = MIB;
-const SPOOL_BYTES_MAX: usize = 2048 * MIB;
-/// How long an upload waits for space in a full spool.
-const SPOOL_TIMEOUT: Duration = Duration::from_secs(5);
+/// While space is scarce, an upload may fall this far behind [`BYTES_PER_SECOND_MIN`].
+const LAG_MAX: Duration = Duration::from_secs(3);
+const BYTES_PER_SECOND_MIN: u32 = 256 << 10;
 /// The size of a read whose bytes go to the spool.
 const SPOOL_READ_BYTES: usize = 32 << 10;
-const SCARCITY_CHECK: Duration = Duration::from_secs(1);
-
-/// The spool stores multiples of this size. The rest of an upload stays in memory.
-pub const BLOCK_BYTES: usize = 4096;
-
-/// The result of a spool operation.
-pub type SpoolResult<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
-
-/// Temporary disk storage for uploads.
-pub trait Spool: Send + Sync {
-    /// The disk space that is available for more data.
-    fn free_bytes(&self) -> u64;
-    /// Appends whole blocks to an upload.
-    fn append(&self, upload: u64, blocks: Vec<u8>) -> SpoolResult<'_, ()>;
-    /// Reads an upload into a new buffer of this capacity.
-    fn read(&self, upload: u64, capacity: usize) -> SpoolResult<'_, Vec<u8>>;
-    /// Frees an upload's disk space.
-    fn remove(&self, upload: u64);
-}
+/// The last bytes of a message up to this size need no space, since it is finished at once.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+/// How often to check whether space has become scarce, or the spool has space again.
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why an upload has failed. Nothing of its message was stored.
 #[derive(Debug, thiserror::Error)]
@@ -57,8 +39,8 @@ pub enum UploadError {
     /// Its sender is too slow, and space is scarce.
     #[error("a message arrives too slowly, and the node needs its space for others")]
     Overdue,
-    /// The owner's share of the spool is used up, or the disk is full.
-    #[error("the node has no space left for partially received messages")]
+    /// The protocol's time limit has ended a wait for space.
+    #[error("this node's memory limit for partially received requests is reached")]
     Full,
     /// The spool cannot be written or read.
     #[error("the node cannot keep a partially received message on disk: {0}")]
@@ -71,140 +53,33 @@ pub enum UploadError {
     Silent,
 }
 
-/// A node's space for messages that are still arriving. Clones share it.
-#[derive(Clone)]
-pub struct Uploads(Arc<Space>);
-
-struct Space {
-    short: Budget,
-    long: Budget,
-    disk: Budget,
-    spool: OnceLock<Box<dyn Spool>>,
-    last_id: AtomicU64,
+/// What is known about the size of a message.
+#[derive(Clone, Copy)]
+pub enum Size {
+    /// The sender has announced it.
+    Exactly(usize),
+    /// The caller enforces this limit.
+    AtMost(usize),
 }
 
-impl fmt::Debug for Uploads {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes spooled", self.spooled_bytes())
-    }
-}
-
-impl Default for Uploads {
-    fn default() -> Self {
-        Self::new(32 * MIB, 160 * MIB)
-    }
-}
-
-impl Uploads {
-    fn new(short_bytes: usize, long_bytes: usize) -> Self {
-        Self(Arc::new(Space {
-            short: Budget::new(short_bytes),
-            long: Budget::new(long_bytes),
-            disk: Budget::new(0),
-            spool: OnceLock::new(),
-            last_id: AtomicU64::new(0),
-        }))
-    }
-
-    /// Sets the spool, unless there is one. Without it, uploads that exceed the memory are refused.
-    pub fn set_spool(&self, spool: impl Spool + 'static) {
-        self.0.spool.get_or_init(|| Box::new(spool));
-    }
-
-    /// The bytes that are on disk.
-    pub fn spooled_bytes(&self) -> usize {
-        self.0.disk.used()
-    }
-
-    /// The named owner's access to the space.
-    pub fn share(&self, owner: impl Into<Arc<str>>) -> UploadShare {
-        UploadShare {
-            space: Arc::clone(&self.0),
-            owner: owner.into(),
-        }
-    }
-}
-
-impl Space {
-    /// Limits the spool to half of the disk space that would be free without it, and returns that.
-    fn update_disk_limit(&self) -> usize {
-        let free = self.spool.get().map_or(0, |spool| spool.free_bytes());
-        let half = free.saturating_add(self.disk.used() as u64) / 2;
-        let limit = half.min(SPOOL_BYTES_MAX as u64) as usize;
-        self.disk.resize(limit);
-        limit
-    }
-}
-
-/// One owner's access to [`Uploads`].
-#[derive(Clone)]
-pub struct UploadShare {
-    space: Arc<Space>,
-    owner: Arc<str>,
-}
-
-impl UploadShare {
-    /// Begins a message of `expected` bytes, or 0 if its size is unknown. Nothing is held yet.
-    pub fn begin(&self, expected: usize) -> Upload {
-        Upload {
-            share: self.clone(),
-            expected,
-            buffer: Vec::new(),
-            memory: None,
-            spooled: None,
-            deadline: Deadline::start(),
-        }
-    }
-
-    /// Returns when the deadline has passed, and the owner's space is scarce.
-    pub async fn wait_until_overdue(&self, deadline: Deadline) -> UploadError {
-        sleep_until(deadline.0).await;
-        loop {
-            self.space.update_disk_limit();
-            if self.of(&self.space.disk).holds_most() {
-                return UploadError::Overdue;
-            }
-            sleep(SCARCITY_CHECK).await;
-        }
-    }
-
-    fn of(&self, budget: &Budget) -> Share {
-        budget.share(Arc::clone(&self.owner))
-    }
-
-    fn try_take_memory(&self, bytes: usize) -> Option<Permit> {
-        let budget = match bytes <= SHORT_BYTES_MAX {
-            true => &self.space.short,
-            false => &self.space.long,
-        };
-        // A request for more than the whole budget is granted less than it asked for.
-        (self.of(budget).try_acquire(bytes)).filter(|it| it.bytes >= bytes)
-    }
-
-    async fn take_disk(&self, bytes: usize) -> Result<Permit, UploadError> {
-        if self.space.update_disk_limit() < bytes {
-            return Err(UploadError::Full);
-        }
-        let permit = timeout(SPOOL_TIMEOUT, self.of(&self.space.disk).acquire(bytes)).await;
-        // A budget that has shrunk meanwhile grants less than was asked for.
-        (permit.ok().filter(|it| it.bytes == bytes)).ok_or(UploadError::Full)
-    }
-
-    fn spool(&self) -> Result<&dyn Spool, UploadError> {
-        let spool = self.space.spool.get().ok_or(UploadError::Full)?;
-        Ok(spool.as_ref())
+impl Size {
+    fn max(self) -> usize {
+        let (Self::Exactly(bytes) | Self::AtMost(bytes)) = self;
+        bytes
     }
 }
 
 /// A message that is still arriving. After an error or a cancelled call, it must be dropped.
 pub struct Upload {
     share: UploadShare,
-    expected: usize,
+    size: Size,
     /// The bytes that follow those in the spool.
     buffer: Vec<u8>,
+    /// Covers the buffer. Without it, the buffer keeps less than a block between calls.
     memory: Option<Permit>,
     spooled: Option<Spooled>,
-    deadline: Deadline,
+    /// When the sender will have fallen too far behind the minimum rate.
+    deadline: Instant,
 }
 
 struct Spooled {
@@ -212,57 +87,64 @@ struct Spooled {
     disk: Permit,
 }
 
+impl UploadShare {
+    /// Begins a message. Nothing is held yet.
+    pub fn begin(&self, size: Size) -> Upload {
+        Upload {
+            share: self.clone(),
+            size,
+            buffer: Vec::new(),
+            memory: None,
+            spooled: None,
+            deadline: Instant::now() + LAG_MAX,
+        }
+    }
+}
+
 impl Upload {
     /// The bytes that have arrived.
     pub fn received(&self) -> usize {
-        self.buffer.len() + self.spooled.as_ref().map_or(0, |it| it.disk.bytes)
+        self.spooled_bytes() + self.buffer.len()
     }
 
-    /// Adds bytes that have arrived.
+    /// Adds bytes that have arrived. Waits while they fit neither in memory nor in the spool.
     ///
     /// # Errors
-    /// They fit neither in memory nor in the spool.
+    /// The spool cannot be written.
     pub async fn append(&mut self, data: &[u8]) -> Result<(), UploadError> {
-        let stays_in_memory = self.reserve_memory(data.len());
-        self.buffer.extend_from_slice(data);
-        self.deadline.extend(data.len());
-        if !stays_in_memory {
-            self.move_to_spool().await?;
+        self.postpone_deadline_for(data.len());
+        if self.try_reserve_memory(data.len()) {
+            self.buffer.extend_from_slice(data);
+            return Ok(());
         }
-        Ok(())
+        Box::pin(self.append_without_memory(data)).await
     }
 
-    /// Reads up to the expected size. The sender may pause for at most `silence_max`.
+    /// Reads up to the announced size. The sender may pause for at most `silence_max`.
     ///
     /// # Errors
-    /// Any [`UploadError`].
+    /// The connection fails, its sender is too slow, or the spool cannot be written.
     pub async fn read_rest(
         &mut self,
         from: &mut (impl AsyncRead + Unpin),
         silence_max: Duration,
     ) -> Result<(), UploadError> {
-        while let missing @ 1.. = self.expected.saturating_sub(self.received()) {
-            let stays_in_memory = self.reserve_memory(missing);
-            let limit = match stays_in_memory {
+        while let missing @ 1.. = self.size.max().saturating_sub(self.received()) {
+            let limit = match self.try_reserve_memory(missing) {
                 true => missing,
                 false => missing.min(SPOOL_READ_BYTES),
             };
-            self.buffer.reserve_exact(limit);
+            let mut buffer = std::mem::take(&mut self.buffer);
+            buffer.reserve_exact(limit);
             let mut from = from.take(limit as u64);
-            let read = timeout(silence_max, from.read_buf(&mut self.buffer));
-            let count = tokio::select! {
-                biased;
-                read = read => match read {
-                    Ok(Ok(count @ 1..)) => count,
-                    Ok(_) => return Err(UploadError::Closed),
-                    Err(_) => return Err(UploadError::Silent),
-                },
-                why = self.share.wait_until_overdue(self.deadline) => return Err(why),
-            };
-            self.deadline.extend(count);
-            if !stays_in_memory {
-                self.move_to_spool().await?;
+            let read = timeout(silence_max, from.read_buf(&mut buffer));
+            match self.unless_overdue(read).await? {
+                Ok(Ok(count @ 1..)) => self.postpone_deadline_for(count),
+                Ok(_) => return Err(UploadError::Closed),
+                Err(_) => return Err(UploadError::Silent),
             }
+            self.buffer = buffer;
+            self.append(&[]).await?;
         }
         Ok(())
     }
@@ -270,13 +152,33 @@ impl Upload {
     /// Waits for the sender.
     ///
     /// # Errors
-    /// [`UploadError::Overdue`].
+    /// The upload [is overdue](Self::is_overdue) first.
     pub async fn unless_overdue<T>(&self, read: impl Future<Output = T>) -> Result<T, UploadError> {
+        let overdue = async {
+            sleep_until(self.deadline).await;
+            while !self.is_overdue() {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
         tokio::select! {
             biased;
             read = read => Ok(read),
-            why = self.share.wait_until_overdue(self.deadline) => Err(why),
+            () = overdue => Err(UploadError::Overdue),
         }
+    }
+
+    /// Whether the sender is too slow, and holds space that is scarce.
+    pub fn is_overdue(&self) -> bool {
+        let holds_scarce_space = || {
+            (self.memory.as_ref()).is_some_and(|it| it.share.is_contended())
+                || self.spooled.is_some() && self.share.is_spool_scarce()
+        };
+        self.deadline <= Instant::now() && holds_scarce_space()
+    }
+
+    /// Does not count the time since `began` against the sender, since the node has read nothing.
+    pub fn excuse(&mut self, began: Instant) {
+        self.postpone_deadline(began.elapsed());
     }
 
     /// Returns the complete message. The caller must hold the memory for it.
@@ -294,50 +196,100 @@ impl Upload {
         Ok(message)
     }
 
-    /// Whether the message stays in memory with `more` bytes.
-    fn reserve_memory(&mut self, more: usize) -> bool {
-        if self.spooled.is_some() {
-            return false;
-        }
+    fn spooled_bytes(&self) -> usize {
+        self.spooled.as_ref().map_or(0, |it| it.disk.bytes)
+    }
+
+    fn postpone_deadline_for(&mut self, arrived_bytes: usize) {
+        self.postpone_deadline(Duration::from_secs(arrived_bytes as u64) / BYTES_PER_SECOND_MIN);
+    }
+
+    /// A fast start earns no time for a later stall.
+    fn postpone_deadline(&mut self, by: Duration) {
+        self.deadline = (self.deadline + by).min(Instant::now() + LAG_MAX);
+    }
+
+    /// Whether the buffer may keep `more` bytes. Takes the memory for them if it is free.
+    fn try_reserve_memory(&mut self, more: usize) -> bool {
         let needed = self.buffer.len() + more;
         if self.memory.as_ref().is_some_and(|it| it.bytes >= needed) {
             return true;
         }
-        let capacity = match needed <= self.expected {
-            true => self.expected,
-            false => 2 * needed,
-        };
-        let Some(memory) = self.share.try_take_memory(capacity) else {
+        if self.spooled.is_some() {
             return false;
+        }
+        let capacity = match self.size {
+            Size::Exactly(bytes) if bytes == needed && bytes <= SMALL_BYTES_MAX => {
+                self.buffer.reserve_exact(more);
+                return true;
+            }
+            Size::AtMost(_) if 2 * needed <= SHORT_BYTES_MAX => 2 * needed,
+            size => size.max(),
         };
-        self.memory = Some(memory);
-        self.buffer.reserve_exact(capacity - self.buffer.len());
-        true
+        let memory = self.share.memory_for(capacity).try_acquire(capacity);
+        // A request for more than the whole budget is granted less than it asked for.
+        let memory = memory.filter(|it| it.bytes >= capacity);
+        memory.map(|memory| self.set_memory(memory)).is_some()
     }
 
-    /// Moves the buffer's whole blocks to the spool.
-    async fn move_to_spool(&mut self) -> Result<(), UploadError> {
-        let whole = self.buffer.len() / BLOCK_BYTES * BLOCK_BYTES;
-        if whole == 0 {
-            return Ok(());
-        }
+    fn set_memory(&mut self, memory: Permit) {
+        let more = memory.bytes.saturating_sub(self.buffer.len());
+        self.buffer.reserve_exact(more);
+        self.memory = Some(memory);
+    }
+
+    async fn append_without_memory(&mut self, data: &[u8]) -> Result<(), UploadError> {
         let began = Instant::now();
-        let disk = self.share.take_disk(whole).await?;
+        let block_bytes = (self.buffer.len() + data.len()) / BLOCK_BYTES * BLOCK_BYTES;
+        let disk = match block_bytes {
+            0 => None,
+            _ => self.wait_for_disk_or_memory(block_bytes).await,
+        };
+        self.buffer.reserve_exact(data.len());
+        self.buffer.extend_from_slice(data);
+        if let Some(disk) = disk {
+            self.move_to_spool(disk).await?;
+        }
+        self.excuse(began);
+        Ok(())
+    }
+
+    /// `None` means that the upload has got the memory for all its remaining bytes instead.
+    async fn wait_for_disk_or_memory(&mut self, disk_bytes: usize) -> Option<Permit> {
+        let rest = self.size.max() - self.spooled_bytes();
+        let budget = match self.size {
+            Size::Exactly(_) => self.share.memory_for(rest),
+            // Such an upload may hold short memory, so waiting for more of it could deadlock.
+            Size::AtMost(_) => self.share.memory_for(usize::MAX),
+        };
+        let mut memory = pin!(budget.acquire(rest));
+        loop {
+            if let Some(disk) = self.share.try_take_disk(disk_bytes) {
+                return Some(disk);
+            }
+            if let Ok(memory) = timeout(CHECK_INTERVAL, &mut memory).await {
+                self.set_memory(memory);
+                return None;
+            }
+        }
+    }
+
+    /// Moves as many bytes from the buffer to the spool as `disk` covers.
+    async fn move_to_spool(&mut self, disk: Permit) -> Result<(), UploadError> {
+        let rest = self.buffer.split_off(disk.bytes);
+        let blocks = std::mem::replace(&mut self.buffer, rest);
         let id = match &mut self.spooled {
             Some(spooled) => {
                 spooled.disk.merge(disk);
                 spooled.id
             }
             None => {
-                let id = self.share.space.last_id.fetch_add(1, Ordering::Relaxed);
+                let id = self.share.next_id();
                 self.spooled.insert(Spooled { id, disk }).id
             }
         };
-        let rest = self.buffer.split_off(whole);
-        let blocks = std::mem::replace(&mut self.buffer, rest);
         let written = self.share.spool()?.append(id, blocks).await;
         self.memory = None;
-        self.deadline.excuse(began);
         written.map_err(UploadError::Disk)
     }
 }

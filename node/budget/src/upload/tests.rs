@@ -1,10 +1,12 @@
 use std::collections::BTreeMap;
-use std::pin::pin;
+use std::sync::Arc;
 
 use futures::{FutureExt as _, poll};
 use parking_lot::Mutex;
 
 use super::*;
+
+const MIB: usize = 1 << 20;
 
 /// A spool on a disk of this size.
 #[derive(Clone)]
@@ -44,7 +46,7 @@ fn message(bytes: usize) -> Vec<u8> {
 
 /// An upload of 2 MiB that has stopped after `sent` bytes.
 fn stalled(share: &UploadShare, sent: usize) -> Upload {
-    let mut upload = share.begin(2 * MIB);
+    let mut upload = share.begin(Size::Exactly(2 * MIB));
     let appended = upload.append(&vec![0; sent]).now_or_never();
     assert!(matches!(appended, Some(Ok(()))));
     upload
@@ -59,7 +61,7 @@ async fn stalled_uploads_delay_no_other_and_an_announced_size_takes_no_disk_spac
 
     let began = Instant::now();
     let sent = message(2 * MIB + 5);
-    let mut upload = share.begin(sent.len());
+    let mut upload = share.begin(Size::Exactly(sent.len()));
     let input = [&sent[..], b"next"].concat();
     let mut input = &input[..];
     upload.read_rest(&mut input, Duration::MAX).await.unwrap();
@@ -73,15 +75,12 @@ async fn stalled_uploads_delay_no_other_and_an_announced_size_takes_no_disk_spac
 async fn an_upload_of_unknown_size_moves_to_the_spool_when_it_outgrows_the_memory() {
     let (uploads, _) = uploads();
     let sent = message(4 * MIB);
-    let mut upload = uploads.share("a").begin(0);
+    let mut upload = uploads.share("a").begin(Size::AtMost(5 * MIB));
     for (nth, part) in sent.chunks(100_001).enumerate() {
         upload.append(part).await.unwrap();
         assert!(nth > 1 || uploads.spooled_bytes() == 0);
     }
-    assert_eq!(
-        (uploads.0.long.used(), uploads.spooled_bytes()),
-        (0, 4 * MIB)
-    );
+    assert_eq!(uploads.spooled_bytes(), 4 * MIB);
     assert!(upload.finish().await.unwrap() == sent);
 }
 
@@ -89,45 +88,58 @@ async fn an_upload_of_unknown_size_moves_to_the_spool_when_it_outgrows_the_memor
 async fn a_slow_upload_is_ended_only_while_its_own_owner_holds_most_of_the_spool() {
     let (uploads, _) = uploads();
     let [greedy, other] = ["greedy", "other"].map(|owner| uploads.share(owner));
+    let _in_memory = stalled(&greedy, MIB);
     let slow = [stalled(&greedy, MIB), stalled(&other, MIB)];
     let mut ended = pin!(slow[0].unless_overdue(std::future::pending::<()>()));
     assert!(timeout(Duration::from_secs(60), &mut ended).await.is_err());
 
-    let _more = [(); 4].map(|()| stalled(&greedy, MIB));
+    let _more = [(); 3].map(|()| stalled(&greedy, MIB));
     assert!(matches!(ended.await, Err(UploadError::Overdue)));
     let minute = sleep(Duration::from_secs(60));
     assert!(slow[1].unless_overdue(minute).await.is_ok());
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_owner_that_has_used_up_its_share_waits_briefly_and_is_then_refused() {
-    let (uploads, _) = uploads();
-    let share = uploads.share("greedy");
-    // The first is in memory.
-    let mut held = Vec::from_iter((0..7).map(|_| stalled(&share, MIB)));
-    let part = vec![0; MIB];
-    let began = Instant::now();
-    let refused = share.begin(2 * MIB).append(&part).await;
-    assert!(matches!(refused, Err(UploadError::Full)));
-    assert_eq!(began.elapsed(), SPOOL_TIMEOUT);
-    drop(stalled(&uploads.share("other"), MIB));
+/// Sends a message of 2 MiB at 6 MiB/s.
+async fn send(share: &UploadShare, sent: &[u8]) -> Result<Vec<u8>, UploadError> {
+    let mut upload = share.begin(Size::Exactly(sent.len()));
+    for part in sent.chunks(60_000) {
+        (upload.unless_overdue(sleep(Duration::from_millis(10)))).await?;
+        upload.append(part).await?;
+    }
+    upload.finish().await
+}
 
-    let mut upload = share.begin(2 * MIB);
-    let mut waiting = pin!(upload.append(&part));
-    assert!(poll!(&mut waiting).is_pending());
-    held.pop();
+#[tokio::test(start_paused = true)]
+async fn uploads_that_together_exceed_the_spool_all_finish() {
+    let sent = message(2 * MIB);
+    for disk_bytes in [0, 16 * MIB] {
+        let uploads = Uploads::new(MIB, 3 * MIB);
+        uploads.set_spool(FakeSpool(Arc::default(), disk_bytes));
+        let share = uploads.share("a");
+        let all = futures::future::join_all((0..40).map(|_| send(&share, &sent))).await;
+        assert!(all.into_iter().all(|received| received.unwrap() == sent));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_disk_space_a_slow_upload_is_ended_only_when_another_waits_for_its_memory() {
+    let uploads = Uploads::new(MIB, 3 * MIB);
+    uploads.set_spool(FakeSpool(Arc::default(), 0));
+    let share = uploads.share("a");
+    let slow = stalled(&share, MIB);
+    sleep(Duration::from_secs(60)).await;
+    assert!(!slow.is_overdue());
+
+    let mut upload = share.begin(Size::Exactly(2 * MIB));
+    let mut waiting = pin!(upload.append(&[0; BLOCK_BYTES]));
+    assert!(poll!(&mut waiting).is_pending() && slow.is_overdue());
+    drop(slow);
     assert!(waiting.await.is_ok());
 }
 
 #[tokio::test]
-async fn without_disk_space_an_upload_that_exceeds_the_memory_is_refused_at_once() {
-    let uploads = Uploads::new(MIB, 3 * MIB);
-    uploads.set_spool(FakeSpool(Arc::default(), 0));
-    let share = uploads.share("a");
-    let _in_memory = stalled(&share, MIB);
-    let refused = share
-        .begin(2 * MIB)
-        .append(&[0; BLOCK_BYTES])
-        .now_or_never();
-    assert!(matches!(refused, Some(Err(UploadError::Full))));
+async fn a_small_message_that_arrives_at_once_needs_no_space() {
+    let share = Uploads::new(0, 0).share("a");
+    let mut upload = share.begin(Size::Exactly(10_000));
+    assert!(upload.append(&[0; 10_000]).now_or_never().is_some());
 }

@@ -13,7 +13,7 @@ pub use crate::listen::Connection;
 use crate::listen::answer::TrackedBody;
 use crate::listen::request::HalfRead;
 pub use crate::listen::request::{
-    BUDGET_TIMEOUT, BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX,
+    BUDGET_TIMEOUT, BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX, append_in_time,
 };
 pub use crate::listen::slots::Call;
 use crate::listen::slots::Slots;

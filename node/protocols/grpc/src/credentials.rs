@@ -1,7 +1,7 @@
 //! Extracts the caller's credentials from gRPC metadata or the TLS client certificate.
 
 use http::header::AUTHORIZATION;
-use quorate_net::credentials::read;
+use quorate_net::credentials::of_call;
 use quorate_net::listen::Connection;
 use quorate_proto::SHARD_HEADER;
 use quorate_service::access::credentials::Credentials;
@@ -29,20 +29,10 @@ pub(super) fn credentials<T>(request: &Request<T>) -> Caller {
         .metadata()
         .get(SHARD_HEADER)
         .map(|value| shard_in(value.as_encoded_bytes()));
-    let credentials = match request.metadata().get(AUTHORIZATION.as_str()) {
-        None => {
-            let connection = request.extensions().get::<Connection>();
-            let user = connection.and_then(|connection| connection.user.as_deref());
-            user.map_or(Credentials::None, |user| {
-                Credentials::Certificate(user.to_owned())
-            })
-        }
-        Some(value) => value
-            .to_str()
-            .ok()
-            .and_then(read)
-            .unwrap_or(Credentials::Unreadable),
-    };
+    let header = request.metadata().get(AUTHORIZATION.as_str());
+    let connection = request.extensions().get::<Connection>();
+    let user = connection.and_then(|connection| connection.user.as_deref());
+    let credentials = of_call(header.map(|value| value.as_encoded_bytes()), user);
     Caller { credentials, shard }
 }
 

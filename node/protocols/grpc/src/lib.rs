@@ -177,10 +177,15 @@ impl Api {
     pub fn half_read(&self, half_read_bytes_max: usize) -> HalfRead {
         let send_budget = self.0.send_budget().clone();
         let meters = self.0.meters();
+        let service = self.0.clone();
         HalfRead::new(
             half_read_bytes_max,
             REQUEST_BYTES_MAX,
             self.0.uploads().clone(),
+            Box::new(move |credentials| {
+                let service = service.clone();
+                Box::pin(async move { service.user_name_for(&credentials).await })
+            }),
             send_budget,
             |error| status::Failure::new(error).into(),
             move |answer| {

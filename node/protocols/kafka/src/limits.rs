@@ -22,6 +22,8 @@ pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 pub const THROTTLE_MAX: Duration = Duration::from_secs(10);
 /// Timeout for receiving the rest of a request, and for writing a response.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A request gets one more second than [`TRANSFER_TIMEOUT`] for this many of its bytes.
+pub const REQUEST_BYTES_PER_SECOND_MIN: usize = 16 << 10;
 /// Maximum Produce requests per connection that are awaiting their responses.
 pub const IN_FLIGHT_MAX: usize = 64;
 /// Maximum partitions in one request.

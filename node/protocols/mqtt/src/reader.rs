@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_budget::Permit;
-use quorate_budget::upload::{Upload, UploadError};
+use quorate_budget::upload::{Size, Upload, UploadError};
 use quorate_client::BoxedIo;
 use quorate_gateway::Memory;
 use quorate_gateway::limits::{INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
@@ -146,6 +146,17 @@ impl Reader {
         }
     }
 
+    /// Returns when the client has closed the connection. Its packets can still be read. Waits
+    /// forever behind more than a read buffer of them. Cancel safe.
+    pub(crate) async fn wait_until_closed(&mut self) {
+        while self.buffer.len() < READ_BYTES_MAX {
+            if let Err(End::Lost) = self.fill().await {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
     async fn header(&mut self) -> Result<FixedHeader, End> {
         loop {
             if let Some(header) = FixedHeader::parse(&self.buffer)? {
@@ -162,7 +173,7 @@ impl Reader {
         length: usize,
         memory: &Memory,
     ) -> Result<Upload, UploadError> {
-        let mut upload = memory.uploads.begin(length);
+        let mut upload = memory.uploads.begin(Size::Exactly(length));
         let buffered = self.buffer.len().min(length);
         upload.append(&self.buffer[..buffered]).await?;
         self.buffer.advance(buffered);

@@ -130,7 +130,7 @@ impl Encoder for Output {
                 }
             }
             AMQPClass::Basic(basic::AMQPMethod::Nack(_)) => {
-                let detail = "a queue is full, or the body does not match its schema";
+                let detail = "a queue or a quota is full, or the body does not match its schema";
                 return state.fail(out, Error::new("Message rejected", detail));
             }
             AMQPClass::Basic(basic::AMQPMethod::Cancel(_)) => {

@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_amqp::direct::Session;
 use quorate_amqp::limits::{REQUEST_OVERHEAD_BYTES, SMALL_BYTES_MAX};
 use quorate_budget::Permit;
-use quorate_budget::upload::Upload;
+use quorate_budget::upload::{Size, Upload};
 use quorate_client::BoxedIo;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::io::{AsyncReadExt as _, ReadHalf};
@@ -87,7 +87,8 @@ impl Reader {
         overhead: usize,
         session: &Session,
     ) -> Result<(Bytes, Permit)> {
-        let mut upload = session.begin_upload(length.unwrap_or(0));
+        let mut upload = session
+            .begin_upload(length.map_or(Size::AtMost(UNSIZED_BODY_BYTES_MAX), Size::Exactly));
         match length {
             Some(length) => {
                 self.move_to(&mut upload, length.min(self.buffer.len()))

@@ -152,6 +152,15 @@ impl Service {
         Ok(decided?)
     }
 
+    /// The name of the user with these credentials, for sharing resources. It is empty if there
+    /// are no users, and `None` if the credentials are not accepted.
+    pub async fn user_name_for(&self, credentials: &Credentials) -> Option<String> {
+        match self.authenticate(credentials, true).await.ok()? {
+            Principal::User(user) => Some(user.name.to_string()),
+            Principal::Node | Principal::Anyone => Some(String::new()),
+        }
+    }
+
     /// Whether requests may be served without credentials, as far as this node knows.
     pub fn is_open(&self) -> bool {
         let has_users = match self.served(FIRST) {

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use http_body::{Body as _, Frame, SizeHint};
 use quorate_budget::Permit;
-use quorate_budget::upload::UploadError;
+use quorate_budget::upload::{Size, UploadError};
 use quorate_service::error::describe::Description;
 use quorate_service::error::reason::Reason;
 use quorate_simpoint::{Bug, planted};
@@ -19,22 +19,45 @@ use tokio::time::{Instant, Sleep, timeout_at};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::{BYTES_PER_SECOND_MIN, CHARGED_BYTES_MIN, HalfRead, MESSAGE_TIMEOUT};
+use super::{
+    BYTES_PER_SECOND_MIN, CHARGED_BYTES_MIN, HalfRead, MESSAGE_TIMEOUT, SHORT_BYTES_MAX,
+    append_in_time,
+};
+use crate::credentials;
 use crate::listen::slots::Slot;
 
 /// A call's first message must begin within this time.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The length of a gRPC message's prefix: its compression flag and length.
 const HEADER_BYTES: usize = 5;
-/// The owner of all gRPC uploads. No namespace can have this name.
-const GRPC_OWNER: &str = "(gRPC)";
+
+/// The unverified credentials of a call.
+#[derive(Clone, Default, Hash)]
+pub(super) struct Sender {
+    pub(super) authorization: Option<http::HeaderValue>,
+    /// The user that the client's certificate names.
+    pub(super) certified_user: Option<Arc<str>>,
+}
+
+impl Sender {
+    /// The owner of the sender's upload, which differs from any namespace's name. `None` if the
+    /// message is large and the credentials are not accepted.
+    async fn upload_owner(&self, budgets: &HalfRead, length: usize) -> Option<String> {
+        if length <= SHORT_BYTES_MAX {
+            return Some("(any user)".into());
+        }
+        let header = self.authorization.as_ref().map(|it| it.as_bytes());
+        let credentials = credentials::of_call(header, self.certified_user.as_deref());
+        Some(format!("user {}", (budgets.0.identify)(credentials).await?))
+    }
+}
 
 /// A request body whose incomplete messages are subject to the budget and deadlines.
 pub(super) struct BudgetedBody {
     body: Body,
     budgets: HalfRead,
     slot: Option<Arc<Slot>>,
-    credentials: Option<http::HeaderValue>,
+    sender: Sender,
     message: MessageCursor,
     /// The permit of the message that is being received.
     reservation: Option<Permit>,
@@ -115,13 +138,13 @@ impl BudgetedBody {
         body: Body,
         budgets: HalfRead,
         slot: Option<Arc<Slot>>,
-        credentials: Option<http::HeaderValue>,
+        sender: Sender,
     ) -> Self {
         Self {
             body,
             budgets,
             slot,
-            credentials,
+            sender,
             message: MessageCursor::default(),
             reservation: None,
             collecting: None,
@@ -153,10 +176,10 @@ impl BudgetedBody {
             return Some(data);
         }
         let budget = self.budgets.0.reserved.of(length);
-        let mut sender = DefaultHasher::new();
+        let mut hasher = DefaultHasher::new();
         let counted = length.max(CHARGED_BYTES_MIN);
-        self.credentials.hash(&mut sender);
-        let owner = format!("{} {:x}", counted.ilog(8), sender.finish());
+        self.sender.hash(&mut hasher);
+        let owner = format!("{} {:x}", counted.ilog(8), hasher.finish());
         let share = budget.share(if planted(Bug::RequestBudgetShared) {
             ""
         } else {
@@ -164,23 +187,20 @@ impl BudgetedBody {
         });
         self.reservation = share.try_acquire(counted);
         if self.reservation.is_none() {
-            self.collecting = Some(Box::pin(self.collect(data.split_off(begins), owner)));
+            self.collecting = Some(Box::pin(self.collect(data.split_off(begins))));
         }
         // The complete messages before it go on.
         (!data.is_empty()).then_some(data)
     }
 
     /// Receives the rest of the current message, which began with `first`.
-    fn collect(
-        &mut self,
-        first: Bytes,
-        sender: String,
-    ) -> impl Future<Output = Result<Collected, Status>> + use<> {
+    fn collect(&mut self, first: Bytes) -> impl Future<Output = Result<Collected, Status>> + use<> {
         let mut body = std::mem::take(&mut self.body);
         let budgets = self.budgets.clone();
         let turn = self.slot.as_ref().map(Slot::try_begin_upload);
         let length = self.message.length;
-        let deadline = self.deadline;
+        let mut deadline = self.deadline;
+        let sender = self.sender.clone();
         let mut missing = std::mem::take(&mut self.message.missing);
         self.message.header_bytes = 0;
         async move {
@@ -194,8 +214,13 @@ impl BudgetedBody {
                 let shared = budgets.0.reserved.of(length).share("");
                 drop(shared.acquire(length).await);
             }
-            let mut upload = budgets.begin_upload(GRPC_OWNER, first.len() + missing);
-            upload.append(&first).await.map_err(refuse)?;
+            let owner = timeout_at(deadline, sender.upload_owner(&budgets, length)).await;
+            let owner = owner
+                .ok()
+                .flatten()
+                .ok_or_else(|| refuse(UploadError::Full))?;
+            let mut upload = budgets.begin_upload(&owner, Size::Exactly(first.len() + missing));
+            append_in_time(&mut upload, &first).await.map_err(refuse)?;
             drop(first);
             let mut rest = Bytes::new();
             while missing > 0 {
@@ -207,13 +232,15 @@ impl BudgetedBody {
                 let mut data = data.ok_or_else(|| refuse(UploadError::Closed))?;
                 let part = data.split_to(missing.min(data.len()));
                 missing -= part.len();
-                upload.append(&part).await.map_err(refuse)?;
+                let began = Instant::now();
+                append_in_time(&mut upload, &part).await.map_err(refuse)?;
+                deadline += began.elapsed();
                 // An empty slice would still pin the connection's buffer.
                 rest = if data.is_empty() { Bytes::new() } else { data };
             }
             // As with a reservation, the permit ends when the server has the whole message.
             let (message, _permit) = budgets
-                .finish_upload(&sender, upload)
+                .finish_upload(&owner, upload)
                 .await
                 .map_err(refuse)?;
             drop(turn);

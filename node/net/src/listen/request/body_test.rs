@@ -4,10 +4,10 @@ use futures::StreamExt as _;
 use futures::stream::{iter, pending};
 use http_body_util::StreamBody;
 use quorate_budget::upload::Uploads;
+use quorate_service::access::credentials::Credentials;
 use quorate_service::budgets::send_budget::SendBudget;
 
 use super::*;
-use crate::listen::request::SHORT_BYTES_MAX;
 use crate::listen::slots::Slots;
 
 const LONG: usize = 16 * 1024 * 1024;
@@ -37,7 +37,7 @@ fn body_on_connection(
         Body::new(StreamBody::new(pieces.chain(pending()))),
         budgets.clone(),
         slot,
-        None,
+        Sender::default(),
     )
 }
 
@@ -46,6 +46,9 @@ fn budgets() -> HalfRead {
         3 * LONG,
         LONG + 1024,
         Uploads::default(),
+        Box::new(|credentials| {
+            Box::pin(async move { (credentials == Credentials::None).then(String::new) })
+        }),
         SendBudget::default(),
         to_status,
         |_| {},
@@ -137,13 +140,26 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     let mut short = budgeted_body(vec![message(SHORT_BYTES_MAX)[..99].to_vec()], &budgets);
     assert_eq!(ready_frame_sizes(&mut short).await, [99]);
     let mut smaller = budgeted_body(vec![message(LONG / 16)[..99].to_vec()], &budgets);
-    let mut stranger = BudgetedBody {
-        credentials: "Bearer other".parse().ok(),
-        ..budgeted_body(half(), &budgets)
-    };
+    let mut stranger = body_with_wrong_token(&budgets);
     assert_eq!(ready_frame_sizes(&mut smaller).await, [99]);
     drop(smaller);
     assert_eq!(ready_frame_sizes(&mut stranger).await, [99]);
+}
+
+fn body_with_wrong_token(budgets: &HalfRead) -> BudgetedBody {
+    let mut body = budgeted_body(vec![message(LONG)[..99].to_vec()], budgets);
+    body.sender.authorization = "Bearer wrong".parse().ok();
+    body
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_message_with_wrong_credentials_does_not_become_an_upload() {
+    let budgets = budgets();
+    let _stalled = stall(&budgets).await;
+    let mut last_to_fit = body_with_wrong_token(&budgets);
+    assert_eq!(ready_frame_sizes(&mut last_to_fit).await, [99]);
+    let (took, says) = wait_for_error(&mut body_with_wrong_token(&budgets)).await;
+    assert!(took.is_zero() && says.contains("memory limit"), "{says}");
 }
 
 /// Two messages that have stopped after 99 bytes, and hold all that their sender may reserve.

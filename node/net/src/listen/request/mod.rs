@@ -8,7 +8,7 @@
 //!
 //! An HTTP request is always an upload of its namespace. The namespace of an incomplete gRPC
 //! message is unknown, so gRPC messages get one share of memory for each combination of credentials
-//! and size class, and one share of the uploads' space between them.
+//! and size class. A large one becomes an upload only if its caller is authenticated.
 
 mod body;
 
@@ -19,8 +19,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use quorate_budget::upload::{Upload, UploadError, Uploads};
+use quorate_budget::upload::{Size, Upload, UploadError, Uploads};
 use quorate_budget::{Budget, Permit};
+use quorate_service::access::credentials::Credentials;
 use quorate_service::budgets::send_budget::SendBudget;
 use quorate_service::error::describe::Description;
 use quorate_simpoint::{Bug, planted};
@@ -31,14 +32,14 @@ use tonic::body::Body;
 use super::answer::TrackedBody;
 use super::guard::Connection;
 use super::slots::Slot;
-use body::BudgetedBody;
+use body::{BudgetedBody, Sender};
 
 /// A started message must complete within this time, plus one second for every
 /// [`BYTES_PER_SECOND_MIN`] bytes.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The slowest accepted upload rate; see [`MESSAGE_TIMEOUT`].
 pub const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
-/// A complete upload waits this long for memory.
+/// An upload waits this long for space.
 pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages up to this length use the budget for small messages.
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
@@ -53,6 +54,9 @@ pub struct HalfRead(Arc<Budgets>);
 
 /// A callback that observes each response's headers.
 type ResponseObserver = dyn Fn(&Response<Body>) + Send + Sync;
+
+/// Returns the user name that belongs to credentials; `None` if they are not accepted.
+pub type Identify = dyn Fn(Credentials) -> BoxFuture<'static, Option<String>> + Send + Sync;
 
 /// A budget for small messages, and one for the others.
 struct BySize {
@@ -80,6 +84,7 @@ struct Budgets {
     /// The gRPC messages that the server is buffering.
     reserved: BySize,
     uploads: Uploads,
+    identify: Box<Identify>,
     /// Uploads that are complete.
     complete: BySize,
     message_bytes_max: usize,
@@ -98,6 +103,7 @@ impl HalfRead {
         bytes_max: usize,
         message_bytes_max: usize,
         uploads: Uploads,
+        identify: Box<Identify>,
         send_budget: SendBudget,
         to_status: fn(Description) -> Status,
         on_response: impl Fn(&Response<Body>) + Send + Sync + 'static,
@@ -108,6 +114,7 @@ impl HalfRead {
         Self(Arc::new(Budgets {
             reserved: BySize::new(long_bytes),
             uploads,
+            identify,
             complete: BySize::new(long_bytes),
             message_bytes_max,
             send_budget,
@@ -116,9 +123,9 @@ impl HalfRead {
         }))
     }
 
-    /// Begins to receive a request of `expected` bytes, or 0 if its size is unknown.
-    pub fn begin_upload(&self, owner: &str, expected: usize) -> Upload {
-        self.0.uploads.share(owner).begin(expected)
+    /// Begins to receive a request.
+    pub fn begin_upload(&self, owner: &str, size: Size) -> Upload {
+        self.0.uploads.share(owner).begin(size)
     }
 
     /// Returns a complete request, with the permit for its memory.
@@ -136,6 +143,15 @@ impl HalfRead {
         let permit = permit.map_err(|_| UploadError::Full)?;
         Ok((upload.finish().await?.into(), permit))
     }
+}
+
+/// Adds bytes to an upload.
+///
+/// # Errors
+/// There is no space within [`BUDGET_TIMEOUT`], or the disk fails.
+pub async fn append_in_time(upload: &mut Upload, data: &[u8]) -> Result<(), UploadError> {
+    let appended = timeout(BUDGET_TIMEOUT, upload.append(data)).await;
+    appended.map_err(|_| UploadError::Full)?
 }
 
 impl<S> tower::Layer<S> for HalfRead {
@@ -172,15 +188,16 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let slot = request
-            .extensions()
-            .get::<Connection>()
-            .map(|connection| Arc::clone(&connection.slot));
+        let connection = request.extensions().get::<Connection>();
+        let slot = connection.map(|it| Arc::clone(&it.slot));
         let call = slot.as_ref().map(Slot::begin_call);
         let budgets = self.budgets.clone();
-        let credentials = request.headers().get(http::header::AUTHORIZATION).cloned();
+        let sender = Sender {
+            authorization: request.headers().get(http::header::AUTHORIZATION).cloned(),
+            certified_user: connection.and_then(|it| it.user.clone()),
+        };
         let budgeted_body =
-            |body| Body::new(BudgetedBody::new(body, budgets.clone(), slot, credentials));
+            |body| Body::new(BudgetedBody::new(body, budgets.clone(), slot, sender));
         let answer = self.inner.call(request.map(budgeted_body));
         Box::pin(async move {
             let answer = answer.await?;

@@ -9,7 +9,7 @@ use amq_protocol::types::AMQPValue;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_budget::Permit;
-use quorate_budget::upload::Upload;
+use quorate_budget::upload::{Size, Upload};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -161,9 +161,9 @@ impl Session {
         self.shared.unique_name(prefix)
     }
 
-    /// Begins to receive a message of `expected` bytes, or 0 if its size is unknown.
-    pub fn begin_upload(&self, expected: usize) -> Upload {
-        self.shared.memory.uploads.begin(expected)
+    /// Begins to receive a message.
+    pub fn begin_upload(&self, size: Size) -> Upload {
+        self.shared.memory.uploads.begin(size)
     }
 
     /// Waits for the memory to publish a complete message.

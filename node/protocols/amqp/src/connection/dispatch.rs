@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
-use quorate_budget::upload::Deadline;
+use quorate_budget::upload::{CHECK_INTERVAL, Upload, UploadError};
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::partial::Partial;
 use super::reader::{End, Reader};
@@ -27,6 +28,9 @@ use crate::method;
 use crate::shared::{Barrier, ConnectionState};
 use crate::wire::frame::Frame;
 
+/// Shorter pauses in reading are not worth a pass over all channels.
+const EXCUSED_PAUSE_MIN: Duration = Duration::from_millis(5);
+
 pub(super) struct Dispatcher {
     shared: Arc<ConnectionState>,
     credentials: Credentials,
@@ -36,8 +40,8 @@ pub(super) struct Dispatcher {
     inbox_bytes: Arc<Semaphore>,
     /// The total announced size of the partly received messages.
     partial_bytes: usize,
-    /// When the partly received messages become overdue.
-    partial_due: Deadline,
+    /// When to check next whether a partly received message is overdue.
+    upload_check_at: Instant,
     pub(super) barrier: Barrier,
 }
 
@@ -72,7 +76,7 @@ impl Dispatcher {
             tasks,
             inbox_bytes,
             partial_bytes: 0,
-            partial_due: Deadline::start(),
+            upload_check_at: Instant::now(),
             barrier,
         }
     }
@@ -88,6 +92,7 @@ impl Dispatcher {
                 next = reader.next() => next?,
                 end = self.wait_until_overdue() => return Err(end),
             };
+            let began = Instant::now();
             match next {
                 (0, Frame::Method(AMQPClass::Connection(method), _)) => {
                     Box::pin(self.handle_connection_method(method, logins)).await?
@@ -106,6 +111,12 @@ impl Dispatcher {
                     }
                 }
             }
+            if self.partial_bytes > 0 {
+                if began.elapsed() >= EXCUSED_PAUSE_MIN {
+                    self.uploads().for_each(|upload| upload.excuse(began));
+                }
+                self.check_uploads(began)?;
+            }
         }
     }
 
@@ -122,7 +133,6 @@ impl Dispatcher {
             return Ok(None);
         };
         let has_others = self.partial_bytes > partial.announced_bytes();
-        let began = Instant::now();
         let message = tokio::select! {
             biased;
             stored = partial.store(&self.shared.memory, has_others) => {
@@ -130,7 +140,6 @@ impl Dispatcher {
             }
             () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
         };
-        self.partial_due.excuse(began);
         let Some(message) = message else {
             return Ok(None);
         };
@@ -144,12 +153,37 @@ impl Dispatcher {
     }
 
     /// Returns when a partly received message has missed its deadline and others need its memory.
-    async fn wait_until_overdue(&self) -> End {
+    async fn wait_until_overdue(&mut self) -> End {
         if self.partial_bytes == 0 {
             return std::future::pending().await;
         }
-        let uploads = &self.shared.memory.uploads;
-        Exception::from(uploads.wait_until_overdue(self.partial_due).await).into()
+        loop {
+            sleep_until(self.upload_check_at).await;
+            if let Err(why) = self.check_uploads(Instant::now()) {
+                return why.into();
+            }
+        }
+    }
+
+    /// Fails if a check is due, and finds a partly received message that is overdue.
+    fn check_uploads(&mut self, now: Instant) -> Result {
+        if now < self.upload_check_at {
+            return Ok(());
+        }
+        self.upload_check_at = now + CHECK_INTERVAL;
+        match self.uploads().any(|upload| upload.is_overdue()) {
+            true => Err(UploadError::Overdue.into()),
+            false => Ok(()),
+        }
+    }
+
+    fn uploads(&mut self) -> impl Iterator<Item = &mut Upload> {
+        self.channels
+            .values_mut()
+            .filter_map(|open| match &mut open.expects {
+                Expects::Body(partial) => partial.upload(),
+                _ => None,
+            })
     }
 
     /// Waits for the channels to process their requests and to requeue what is unacknowledged.
@@ -259,9 +293,6 @@ impl Dispatcher {
                 )));
             }
             (Expects::Header(method), Frame::Header(size, properties)) => {
-                if self.partial_bytes == 0 {
-                    self.partial_due = Deadline::start();
-                }
                 let partial = Partial::new(method, &properties, size as usize);
                 self.partial_bytes += partial.announced_bytes();
                 if self.partial_bytes > BUFFERED_BYTES_MAX {
@@ -272,7 +303,6 @@ impl Dispatcher {
                 Expects::Body(partial)
             }
             (Expects::Body(mut partial), Frame::Body(part)) if partial.fits(&part) => {
-                self.partial_due.extend(part.len());
                 partial.push(part);
                 Expects::Body(partial)
             }

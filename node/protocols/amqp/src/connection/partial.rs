@@ -1,12 +1,19 @@
 //! A message whose frames are still arriving, and its memory.
 
+use std::time::Duration;
+
 use amq_protocol::protocol::basic;
 use bytes::Bytes;
-use quorate_budget::upload::{Upload, UploadError};
+use quorate_budget::upload::{Size, Upload, UploadError};
 use quorate_gateway::Memory;
+use tokio::time::timeout;
 
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::message::Published;
+
+/// How long a connection may wait for space while it has other incomplete messages. Those hold
+/// space too, so such connections could wait for each other forever.
+const INTERLEAVED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A partly received message. Its bytes are copied, so that they do not pin the read buffer.
 pub(super) struct Partial {
@@ -41,6 +48,10 @@ impl Partial {
         self.property_bytes + self.body_bytes
     }
 
+    pub(super) fn upload(&mut self) -> Option<&mut Upload> {
+        self.upload.as_deref_mut()
+    }
+
     pub(super) fn fits(&self, part: &[u8]) -> bool {
         part.len() <= self.missing_bytes
     }
@@ -63,7 +74,13 @@ impl Partial {
         // only one and has no body yet. Then its header counts as part of the read buffer.
         let must_keep = !is_complete && (has_others || !self.part.is_empty());
         if must_keep || self.upload.is_some() {
-            Box::pin(self.move_to_upload(memory)).await?;
+            let moved = Box::pin(self.move_to_upload(memory));
+            match has_others {
+                true => timeout(INTERLEAVED_WAIT_MAX, moved)
+                    .await
+                    .map_err(|_| UploadError::Full)??,
+                false => moved.await?,
+            }
         }
         if !is_complete {
             return Ok(None);
@@ -89,8 +106,8 @@ impl Partial {
     }
 
     async fn move_to_upload(&mut self, memory: &Memory) -> Result<(), UploadError> {
-        let bytes = self.announced_bytes();
-        let upload = (self.upload).get_or_insert_with(|| Box::new(memory.uploads.begin(bytes)));
+        let size = Size::Exactly(self.announced_bytes());
+        let upload = (self.upload).get_or_insert_with(|| Box::new(memory.uploads.begin(size)));
         upload.append(&std::mem::take(&mut self.properties)).await?;
         upload.append(&std::mem::take(&mut self.part)).await
     }

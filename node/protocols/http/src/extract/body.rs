@@ -11,8 +11,8 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use quorate_budget::Permit;
-use quorate_budget::upload::UploadError;
-use quorate_net::http::port::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT};
+use quorate_budget::upload::{Size, UploadError};
+use quorate_net::http::port::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, append_in_time};
 use quorate_service::error::reason::Reason;
 use quorate_terms::text;
 use serde::Deserialize;
@@ -95,12 +95,12 @@ async fn receive(
         Problem::field("body", format!("exceeds the limit of {bytes_max} bytes"))
             .status(StatusCode::PAYLOAD_TOO_LARGE)
     };
-    let length = body.size_hint().exact().unwrap_or(0);
-    let length = usize::try_from(length).unwrap_or(usize::MAX);
-    if length > bytes_max {
-        return Err(too_large());
-    }
-    let mut upload = node.half_read.begin_upload(owner, length);
+    let size = match body.size_hint().exact().map(usize::try_from) {
+        Some(Ok(length)) if length <= bytes_max => Size::Exactly(length),
+        Some(_) => return Err(too_large()),
+        None => Size::AtMost(bytes_max),
+    };
+    let mut upload = node.half_read.begin_upload(owner, size);
     let mut chunks = body.into_data_stream();
     let mut deadline = Instant::now() + MESSAGE_TIMEOUT;
     loop {
@@ -116,7 +116,9 @@ async fn receive(
             return Err(too_large());
         }
         let began = Instant::now();
-        upload.append(&chunk).await.map_err(overloaded)?;
+        append_in_time(&mut upload, &chunk)
+            .await
+            .map_err(overloaded)?;
         // Do not count the wait for memory against the client, and extend the deadline for each
         // byte received.
         deadline += began.elapsed();

@@ -11,13 +11,14 @@ pub(crate) mod scram;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use quorate_budget::Permit;
-use quorate_budget::upload::UploadError;
+use quorate_budget::upload::{Size, UploadError};
 use quorate_net::kafka::{Busy, KafkaConnection, Seat};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, oneshot};
@@ -26,8 +27,8 @@ use tokio::time::timeout;
 use crate::caller::Caller;
 use crate::frame::Response;
 use crate::limits::{
-    DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX,
-    TRANSFER_TIMEOUT,
+    DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX,
+    REQUEST_BYTES_PER_SECOND_MIN, SMALL_BYTES_MAX, TRANSFER_TIMEOUT,
 };
 use crate::log::produce;
 use crate::log::unconfirmed::Unconfirmed;
@@ -135,7 +136,7 @@ impl Connection {
             }
         };
         let busy = self.seat.busy();
-        let (frame, permit) = timeout(TRANSFER_TIMEOUT, self.read(from, length))
+        let (frame, permit) = timeout(read_timeout(length), self.read(from, length))
             .await
             .ok()??;
         let mut caller = self.caller();
@@ -242,14 +243,20 @@ impl Connection {
             };
             return Some((frame.freeze(), permit));
         }
-        let mut upload = self.gateway.service.uploads().share(owner).begin(length);
+        let mut upload = self
+            .gateway
+            .service
+            .uploads()
+            .share(owner)
+            .begin(Size::Exactly(length));
         let received = Box::pin(async {
             upload.append(key).await?;
             upload.read_rest(from, TRANSFER_TIMEOUT).await?;
-            let permit = reserve().await;
+            let permit = timeout(TRANSFER_TIMEOUT, reserve()).await;
+            let permit = permit.map_err(|_| UploadError::Full)?;
             Ok::<_, UploadError>((upload.finish().await?.into(), Some(permit)))
         });
-        let log = |why: &UploadError| tracing::debug!("closing a Kafka connection: {why}");
+        let log = |why: &UploadError| tracing::info!("closing a Kafka connection: {why}");
         received.await.inspect_err(log).ok()
     }
 
@@ -263,6 +270,11 @@ impl Connection {
             .ok()?;
         waits.await.ok()
     }
+}
+
+/// The time limit for receiving a request of this length.
+fn read_timeout(length: usize) -> Duration {
+    TRANSFER_TIMEOUT + Duration::from_secs((length / REQUEST_BYTES_PER_SECOND_MIN) as u64)
 }
 
 /// Reads until the frame has `length` bytes.

@@ -1,0 +1,139 @@
+//! The memory and disk space that a node has for uploads.
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+
+use super::UploadError;
+use crate::{Budget, Permit, Share};
+
+const MIB: usize = 1 << 20;
+/// Uploads up to this size have their own memory, so that long ones do not push them to disk.
+pub(super) const SHORT_BYTES_MAX: usize = MIB;
+const SPOOL_BYTES_MAX: usize = 2048 * MIB;
+
+/// The spool stores multiples of this size. The rest of an upload stays in memory.
+pub const BLOCK_BYTES: usize = 4096;
+
+/// The result of a spool operation.
+pub type SpoolResult<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+
+/// Temporary disk storage for uploads.
+pub trait Spool: Send + Sync {
+    /// The disk space that is available for more data.
+    fn free_bytes(&self) -> u64;
+    /// Appends whole blocks to an upload.
+    fn append(&self, upload: u64, blocks: Vec<u8>) -> SpoolResult<'_, ()>;
+    /// Reads an upload into a new buffer of this capacity.
+    fn read(&self, upload: u64, capacity: usize) -> SpoolResult<'_, Vec<u8>>;
+    /// Frees an upload's disk space.
+    fn remove(&self, upload: u64);
+}
+
+/// A node's space for messages that are still arriving. Clones share it.
+#[derive(Clone)]
+pub struct Uploads(Arc<Space>);
+
+struct Space {
+    short: Budget,
+    long: Budget,
+    disk: Budget,
+    spool: OnceLock<Box<dyn Spool>>,
+    last_id: AtomicU64,
+}
+
+impl fmt::Debug for Uploads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes spooled", self.spooled_bytes())
+    }
+}
+
+impl Default for Uploads {
+    fn default() -> Self {
+        Self::new(32 * MIB, 160 * MIB)
+    }
+}
+
+impl Uploads {
+    pub(super) fn new(short_bytes: usize, long_bytes: usize) -> Self {
+        Self(Arc::new(Space {
+            short: Budget::new(short_bytes),
+            long: Budget::new(long_bytes),
+            disk: Budget::new(0),
+            spool: OnceLock::new(),
+            last_id: AtomicU64::new(0),
+        }))
+    }
+
+    /// Sets the spool, unless there is one. Without it, uploads wait for memory.
+    pub fn set_spool(&self, spool: impl Spool + 'static) {
+        self.0.spool.get_or_init(|| Box::new(spool));
+    }
+
+    /// The bytes that are on disk.
+    pub fn spooled_bytes(&self) -> usize {
+        self.0.disk.used()
+    }
+
+    /// The named owner's access to the space.
+    pub fn share(&self, owner: impl Into<Arc<str>>) -> UploadShare {
+        UploadShare {
+            space: Arc::clone(&self.0),
+            owner: owner.into(),
+        }
+    }
+}
+
+/// One owner's access to [`Uploads`].
+#[derive(Clone)]
+pub struct UploadShare {
+    space: Arc<Space>,
+    owner: Arc<str>,
+}
+
+impl UploadShare {
+    fn share_of(&self, budget: &Budget) -> Share {
+        budget.share(Arc::clone(&self.owner))
+    }
+
+    /// The budget for a reservation of this size.
+    pub(super) fn memory_for(&self, bytes: usize) -> Share {
+        match bytes <= SHORT_BYTES_MAX {
+            true => self.share_of(&self.space.short),
+            false => self.share_of(&self.space.long),
+        }
+    }
+
+    /// The spool's budget, limited to half of the disk space that would be free without it.
+    fn current_disk_share(&self) -> Share {
+        let Space { disk, spool, .. } = &*self.space;
+        let free = spool.get().map_or(0, |spool| spool.free_bytes());
+        let half = free.saturating_add(disk.used() as u64) / 2;
+        disk.resize(half.min(SPOOL_BYTES_MAX as u64) as usize);
+        self.share_of(disk)
+    }
+
+    pub(super) fn try_take_disk(&self, bytes: usize) -> Option<Permit> {
+        // A request for more than the whole budget is granted less than it asked for.
+        (self.current_disk_share().try_acquire(bytes)).filter(|it| it.bytes == bytes)
+    }
+
+    /// Whether the owner holds as much of the spool as is free, or an upload has found it full.
+    pub(super) fn is_spool_scarce(&self) -> bool {
+        let Space { short, long, .. } = &*self.space;
+        self.current_disk_share().holds_most()
+            || [short, long]
+                .iter()
+                .any(|it| self.share_of(it).is_contended())
+    }
+
+    pub(super) fn spool(&self) -> Result<&dyn Spool, UploadError> {
+        let spool = self.space.spool.get().ok_or(UploadError::Full)?;
+        Ok(spool.as_ref())
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.space.last_id.fetch_add(1, Ordering::Relaxed)
+    }
+}
