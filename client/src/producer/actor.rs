@@ -30,7 +30,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// Maximum commands read from the inbox at once.
 const COMMAND_BATCH_MAX: usize = 1024;
 
-/// A request from the producer handle.
+/// A request from the `Producer` handle to its session's background task.
 pub(super) enum Command {
     Send(Item),
     /// A caller waits for all queued messages, so they must not linger.
@@ -43,7 +43,7 @@ pub(super) enum Command {
 
 /// Why the actor stopped using a stream.
 enum End {
-    /// Open another stream, after a pause or at once.
+    /// Open another stream to the leader, after a backoff if `pause` is set.
     Reopen {
         pause: bool,
     },
@@ -65,11 +65,13 @@ pub(super) struct Actor {
     closing: Option<Closing>,
     /// Whether the first rejected message stops the producer.
     ends_with_refusal: bool,
-    /// Why the last batch to be resent was rejected; used in timeout errors.
+    /// Why the server last rejected a batch that will be resent. Reported if the producer times
+    /// out.
     last_rejection: Option<String>,
-    /// The server's last error, if it said that stored messages have not reached their partition.
+    /// The last `IN_TRANSIT` error: the messages are committed, but are still being relayed to
+    /// their target partition.
     transit: Option<Error>,
-    /// The queue was deleted, as opposed to its definition still propagating.
+    /// Whether the queue is known to be deleted, rather than not yet created in this partition.
     is_gone: bool,
     backoff: Backoff,
 }
@@ -214,7 +216,8 @@ impl Actor {
                 }
                 () = &mut timer, if lingers || self.ledger.is_empty() => {
                     if !lingers {
-                        // Reopening keeps the idle session alive.
+                        // The session is idle and its keepalive is due. Reopening the stream renews
+                        // its TTL.
                         return End::Reopen { pause: false };
                     }
                 }
@@ -437,7 +440,7 @@ impl Actor {
         End::Reopen { pause: true }
     }
 
-    /// Completes the close: the session has ended, now or earlier.
+    /// Reports success to the caller of `close`, once the session has ended on the server.
     fn complete_close(&mut self) -> End {
         if let Some(closing) = self.closing.take() {
             closing.succeed();
@@ -445,8 +448,8 @@ impl Actor {
         End::Closed
     }
 
-    /// Reopens the session if it was fenced, because a delayed open of our own may be the cause,
-    /// and resuming shows whether it was. Other errors are fatal.
+    /// Reopens the session if it was fenced: a delayed open request from this same producer can
+    /// cause that, and resuming fails only if another producer took over. Other errors are fatal.
     fn on_session_lost(error: Error) -> End {
         match error.reason() {
             Some(Reason::ProducerFenced) => End::Reopen { pause: true },
@@ -536,7 +539,7 @@ async fn final_response(
         .unwrap_or(Ok(None))
 }
 
-/// Whether the oldest message, or the close, has waited too long.
+/// Whether the oldest unconfirmed message, or a pending close request, is past its deadline.
 fn is_overdue(ledger: &Ledger, closing: Option<&Closing>) -> bool {
     let now = Instant::now();
     let deadlines = [ledger.deadline(), closing.map(|closing| closing.deadline)];

@@ -21,7 +21,7 @@ pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Closing {
     reply: oneshot::Sender<Result<(), Error>>,
     pub(super) deadline: Instant,
-    /// The close was sent on some stream and may have been applied.
+    /// Whether the close request was sent on any stream, so that the server may have applied it.
     pub(super) sent: bool,
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn send_close(stream: Stream, batch: v1::PublishBatch) -> Answe
         mut responses,
         ..
     } = stream;
-    // If the request half is closed, the response half has the reason.
+    // Ignore a failed send: if the stream has closed, the reason arrives with its responses.
     let _ = requests
         .send(v1::PublishRequest {
             request: Some(Request::Batch(batch)),

@@ -14,8 +14,8 @@ const BATCHES_SKIPPED_MAX: u32 = 32;
 pub(super) struct Compressor {
     is_enabled: bool,
     left_to_skip: u32,
-    /// How many batches to skip after the next one that does not shrink. It starts at 0 and doubles
-    /// with each such batch in a row, so that a single one costs nothing.
+    /// How many batches to send uncompressed after the next one that does not shrink. It starts at
+    /// 0 and doubles with each such batch in a row, so an isolated one causes no pause.
     next_pause: u32,
 }
 

@@ -1,4 +1,4 @@
-//! Encodes a message, and queues it in its session's window.
+//! Encodes a message, and queues it once its session's in-flight window has space.
 //!
 //! Most sends need not wait. They take a path without futures, which is also compiled only once
 //! instead of for each message type.

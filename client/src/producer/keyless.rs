@@ -17,11 +17,12 @@ use super::receipt::{Confirmed, aborted_error};
 use super::sessions::{Session, Sessions, Table};
 use crate::error::Error;
 
-/// How long keyless messages stick to one partition at most, in addition to the linger.
+/// The longest time, in addition to the linger, for which consecutive messages without a key go to
+/// the same partition.
 const RUN_MAX: Duration = Duration::from_millis(5);
 /// How long a message waits for a new session to connect, before it goes to another partition.
 const CONNECT_WAIT: Duration = Duration::from_secs(1);
-/// How long a partition is avoided after it was full.
+/// How long messages without a key avoid a partition after it rejected one for being full.
 const FULL_FOR: Duration = Duration::from_secs(1);
 
 /// Consecutive messages without a key, which go to one partition.
@@ -76,13 +77,13 @@ impl Session {
     }
 }
 
-/// How well a partition suits a message. The fields compare in order.
+/// How well a partition suits a message without a key. Earlier fields take precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Fitness {
     has_not_failed: bool,
     is_up: bool,
     has_space: bool,
-    /// Free slots in its window.
+    /// How many more messages fit in the in-flight window of the partition's session.
     free: usize,
 }
 
@@ -122,7 +123,8 @@ impl Table {
         let current = self.fitness(self.run.partition, window, now);
         let is_filling = current.is_good() && (1..window).contains(&current.free);
         if self.run.left == 0 || now >= self.run.until || !is_filling {
-            // `max_by_key` returns the last of equal elements.
+            // Reversed, because `max_by_key` returns the last of equal elements and ties should go
+            // to the next partition in round-robin order.
             let following = (1..=self.partitions)
                 .rev()
                 .map(|offset| (self.run.partition + offset) % self.partitions);
@@ -202,7 +204,7 @@ impl Sessions {
     }
 }
 
-/// Takes a message to another partition if its own is full.
+/// Resends a message without a key to another partition, if the first choice is full.
 pub(super) struct Detour {
     pub(super) sessions: Weak<Sessions>,
     pub(super) from: u32,

@@ -40,7 +40,7 @@ pub(super) fn bytes(message: &Bytes) -> usize {
     size_of::<Item>() + message.len()
 }
 
-/// Window capacity that became free.
+/// The capacity that completed messages return to the in-flight window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Freed {
     pub(super) messages: usize,
@@ -59,10 +59,11 @@ impl Freed {
 struct Batch {
     first_seq: u64,
     items: Vec<Item>,
-    /// Whether the batch may have been stored. For batches sent before the session was last opened,
-    /// [`Ledger::stored`] decides.
+    /// Whether the batch was sent on any stream, and so may be stored. If it was sent before the
+    /// session was last opened, [`Ledger::stored`] tells whether it is.
     ever_sent: bool,
-    /// Rejected on this stream because of an earlier gap; resent on the next stream.
+    /// Whether the server rejected the batch because an earlier rejection left a gap in the
+    /// sequence numbers. It is resent on the next stream.
     gap: bool,
 }
 
@@ -103,10 +104,10 @@ pub(super) struct BatchLimits {
     pub(super) bytes: usize,
     /// How long an incomplete batch waits for more messages.
     pub(super) linger: Duration,
-    /// The in-flight window, in messages and bytes. Once it is full no more can arrive, so
-    /// lingering is pointless.
+    /// The in-flight window's limits, in messages and bytes. When it is full, no more messages can
+    /// join a batch, so the batch is sent without lingering.
     pub(super) window: (usize, usize),
-    /// `None` compresses unless the leader is on this machine.
+    /// Whether to compress batches. `None` means yes, unless the leader is on this machine.
     pub(super) compress: Option<bool>,
 }
 
@@ -163,7 +164,7 @@ impl Ledger {
         self.sent < self.batches.len() || !self.waiting.is_empty()
     }
 
-    /// Batches that were sent on this stream and have no answer.
+    /// How many batches were sent on the current stream and have no response yet.
     pub(super) fn unanswered(&self) -> usize {
         self.unanswered
     }
@@ -272,7 +273,8 @@ impl Ledger {
         }
     }
 
-    /// Whether the batch with this number is stored for certain, though it has no receipt.
+    /// Whether the batch that starts at `first_seq` is known to be stored, though its receipt has
+    /// not arrived.
     pub(super) fn is_stored(&self, first_seq: u64) -> bool {
         (self.confirmed + 1..=self.stored).contains(&first_seq)
     }
@@ -377,7 +379,7 @@ impl Ledger {
         }
     }
 
-    /// Removes the whole batches that `count` messages from `first_seq` make up.
+    /// Removes the batches that hold exactly the `count` messages from sequence number `first_seq`.
     fn remove_batches(&mut self, first_seq: u64, count: u64) -> Option<Vec<Batch>> {
         if self
             .batches

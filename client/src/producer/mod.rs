@@ -213,7 +213,8 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             window: (self.window as usize, window_bytes as usize),
         };
         let queue = self.queue.as_str().into();
-        // Only a single session can guarantee that the stored messages are a prefix of those sent.
+        // Use one session per partition only if the caller does not rely on the stored messages
+        // being a prefix of those sent, which only a single session guarantees.
         let is_direct = !is_named && !self.ends_with_refusal && calls.bound_partition().is_none();
         let name = session.clone();
         let ends_with_refusal = self.ends_with_refusal;
@@ -334,8 +335,8 @@ impl<T, C> Producer<T, C> {
         &self.session
     }
 
-    /// Number of messages that earlier holders of the session had stored when this producer opened
-    /// it.
+    /// The number of messages that earlier producers had stored under this session name when this
+    /// producer opened it.
     pub fn last_seq(&self) -> u64 {
         self.last_seq
     }

@@ -16,8 +16,8 @@ use crate::random;
 
 /// Minimum interval between partition count refreshes that are triggered by relayed messages.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long new messages are held back while earlier ones drain. After that the old count is kept
-/// for now.
+/// How long new messages are held back while earlier ones are confirmed, before a change of the
+/// partition count. If that takes longer, the producer keeps the old count for now.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The TTL of the temporary session that is opened only to read the partition count.
 const PROBE_TTL_MS: u64 = 1000;
@@ -25,7 +25,8 @@ const PROBE_TTL_MS: u64 = 1000;
 /// Schedules the next refresh of the partition count.
 pub(super) struct Recount {
     at: Instant,
-    /// Earliest refresh after a message was relayed unexpectedly.
+    /// The earliest time to refresh the partition count again when the server relays a message to
+    /// another partition.
     earliest: Instant,
     is_running: bool,
 }
@@ -41,8 +42,8 @@ impl Recount {
 }
 
 impl Sessions {
-    /// Refreshes the partition count in the background, if that is due or a relay on `session`
-    /// suggests that it has grown.
+    /// Refreshes the partition count in the background, if that is due or if the server relayed one
+    /// of `session`'s messages, which suggests that the count has grown.
     pub(super) fn refresh_count_if_due(
         self: &Arc<Self>,
         table: &mut Table,

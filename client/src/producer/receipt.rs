@@ -52,16 +52,17 @@ pub(super) struct Confirmed {
     pub(super) receipt: Receipt,
     /// The partition count that the server used to relay the message; 0 if not reported.
     pub(super) partitions: u32,
-    /// The partition that took the message after another was full.
+    /// The partition that stored the message, if it was resent because the first choice was full.
     pub(super) moved_to: Option<u32>,
 }
 
-/// Where a message is sent.
+/// A message's target partition, and the partition through which it is sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Route {
     /// The partition that the message belongs to, if that is known.
     pub(super) partition: Option<u32>,
-    /// The partition count used to compute it; `None` if the message names its partition.
+    /// The partition count from which `partition` was computed; `None` if the message names its
+    /// partition.
     pub(super) count: Option<u32>,
     /// The partition of the session that sends the message, if the queue is known to have
     /// partitions.
@@ -92,8 +93,8 @@ impl Future for Pending {
     type Output = Result<Receipt, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // Bypass the coop budget, so that a batch's receipts are all taken without yielding and one
-        // new batch fills the freed window.
+        // Bypass Tokio's cooperative budget, so that the caller takes all of a batch's receipts
+        // without yielding, and its next messages form one batch.
         let answer = ready!(Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx));
         let confirmed = answer.unwrap_or_else(|_| Err(aborted_error()))?;
         self.route.confirm(&confirmed);
@@ -101,8 +102,8 @@ impl Future for Pending {
     }
 }
 
-/// The error for a lost reply. A session's task replies to everything before it ends, unless the
-/// producer was dropped.
+/// The error for a message that got neither a receipt nor an error from its session's task. That
+/// happens only if the producer was dropped.
 pub(super) fn aborted_error() -> Error {
     Error::Closed("producer").unknown()
 }

@@ -30,7 +30,8 @@ pub(super) struct Settings {
     pub(super) ttl_ms: u64,
     pub(super) limits: BatchLimits,
     pub(super) ends_with_refusal: bool,
-    /// Each message is sent to its own partition, if the queue has partitions.
+    /// Whether each message goes straight to its own partition, through a session there, if the
+    /// queue is partitioned.
     pub(super) is_direct: bool,
 }
 
@@ -64,11 +65,11 @@ pub(super) struct Table {
     pub(super) recount: Recount,
 }
 
-/// Where a message goes.
+/// The session and partition chosen for a message.
 pub(super) struct Choice {
     pub(super) session: Arc<Session>,
     pub(super) route: Route,
-    /// Any other partition would do as well.
+    /// Whether nothing ties the message to a partition, so that it may go to any other.
     pub(super) is_keyless: bool,
 }
 
@@ -79,7 +80,8 @@ impl Sessions {
         let is_direct = settings.is_direct && partitions > 1;
         let mut start = 0;
         if is_direct {
-            // Producers that send only a few messages must not all choose the same partition.
+            // Start at a random partition, so that short-lived producers do not all use the same
+            // one.
             start = (opener.router.random().next_u64() % u64::from(partitions)) as u32;
             opener.resume(&stream.opened);
             opener.bind_to_first();
@@ -135,8 +137,8 @@ impl Sessions {
         let is_keyless = partition.is_none();
         let partition =
             partition.unwrap_or_else(|| table.next_keyless_partition(self.settings.limits, now));
-        // The server validates a partition beyond the known count, since the queue may have gained
-        // partitions.
+        // A partition beyond the known count may have been added since, so leave it to the server
+        // to validate.
         let entry = if partition < table.partitions {
             partition
         } else {
@@ -227,8 +229,8 @@ impl Sessions {
 }
 
 impl Session {
-    /// Starts the session's task. If `stream` is `None`, the task opens one while messages queue
-    /// up.
+    /// Starts the session's background task. If `stream` is `None`, the task opens one while
+    /// messages queue up.
     fn start(
         settings: &Settings,
         opener: Opener,

@@ -13,15 +13,16 @@ use crate::error::Error;
 
 /// A session's in-flight window and health.
 pub(super) struct SessionWindow {
-    /// Free capacity of the window. Permits are forgotten on send and added back on receipt.
+    /// One permit per free message slot in the in-flight window. A send consumes a permit, and its
+    /// receipt returns it.
     pub(super) messages: Semaphore,
     pub(super) bytes: Semaphore,
     /// The error that ended the session.
     pub(super) failed: Mutex<Option<Error>>,
     /// Whether the session has a stream to a leader.
     pub(super) connected: watch::Sender<bool>,
-    /// The partition count that the server last used to relay a message, at least 1; 0 once it has
-    /// been read.
+    /// The partition count with which the server last relayed a message to another partition, at
+    /// least 1. 0 means that nothing was relayed since this was last read.
     relayed_by: AtomicU32,
 }
 
@@ -59,8 +60,8 @@ impl SessionWindow {
     /// Waits for window space for one message of `share` bytes, and reserves it. Cancel safe.
     pub(super) async fn reserve(&self, share: u32) -> Result<(), Error> {
         let closed = |_| self.failure();
-        // Bypass Tokio's coop budget, which this send has already paid: a forced yield here could
-        // let a later send overtake it.
+        // Bypass Tokio's cooperative budget, which this send has already been charged for: a forced
+        // yield here could let a later send overtake it.
         let slot = unconstrained(self.messages.acquire())
             .await
             .map_err(closed)?;

@@ -22,12 +22,12 @@ use crate::routes::Router;
 /// Capacity of the request queue. Small, so that messages form larger batches while the transport
 /// is busy.
 const REQUESTS_QUEUED: usize = 2;
-/// Length of the random id of a session's holder.
+/// Length in bytes of the random id that identifies the producer that holds a session.
 const HOLDER_BYTES: usize = 16;
 /// The server's default session TTL.
 const TTL_DEFAULT: Duration = Duration::from_secs(3600);
 
-/// An open stream.
+/// An open publish stream to the leader.
 pub(super) struct Stream {
     pub(super) leader: Leader,
     pub(super) requests: mpsc::Sender<v1::PublishRequest>,
@@ -39,7 +39,8 @@ pub(super) struct Stream {
 pub(super) struct Opener {
     pub(super) router: Arc<Router>,
     request: v1::OpenProducer,
-    /// The producer's caller and this session's partition. `None` for the producer's first session.
+    /// Set for a session added for one partition: the producer's `Caller` and that partition.
+    /// `None` for the producer's first session.
     pub(super) added: Option<(Caller, u32)>,
 }
 
@@ -89,8 +90,8 @@ impl Opener {
         }
     }
 
-    /// Makes later opens resume this session, which fails if another holder has opened it in
-    /// between.
+    /// Makes later opens resume this session. They fail if another producer has taken it over
+    /// meanwhile.
     pub(super) fn resume(&mut self, opened: &v1::ProducerOpened) {
         self.request.resume = opened.producer;
     }

@@ -19,7 +19,7 @@ impl Sub {
         Order::try_from(self.settings.order).unwrap_or(Order::None)
     }
 
-    /// The subscription's messages, without the leading ones that are known to be done.
+    /// The subscription's per-message states, skipping the leading ones that are known to be done.
     pub fn open(&self) -> impl Iterator<Item = &Row> {
         self.rows[self.done_up_to..].iter()
     }
@@ -50,13 +50,13 @@ impl Sub {
         )
     }
 
-    /// The message's state in this subscription at a position, if there is one.
+    /// The subscription's state for the message at `position`, if it has one.
     pub fn find(&self, position: u64) -> Option<&Row> {
         let index = position.checked_sub(1)?.checked_sub(self.before)?;
         self.rows.get(index as usize)
     }
 
-    /// The message's state in this subscription at a position, which must exist.
+    /// The subscription's state for the message at `position`, which must exist.
     pub fn row(&self, position: u64) -> &Row {
         &self.rows[(position - 1 - self.before) as usize]
     }
@@ -98,7 +98,7 @@ impl Queue {
         self.next_position().max(self.numbers_from)
     }
 
-    /// The positions of all its messages.
+    /// The range of positions of all the queue's messages.
     pub fn positions(&self) -> std::ops::Range<u64> {
         self.before + 1..self.next_position()
     }
@@ -160,8 +160,8 @@ impl Queue {
 
     /// Whether a subscription needs a batch, or retention keeps it.
     pub(crate) fn is_needed(&self, batch: &Together) -> bool {
-        // Without `until_done`, messages that a subscription has not scanned do not keep their
-        // batch stored.
+        // Without `until_done`, a batch is not kept for a subscription that has not scanned its
+        // messages yet.
         let waits = self.settings.retain.until_done;
         let is_left = |at: At| at != At::Done && (waits || at != At::Unseen);
         let is_open = |position: u64| self.subs.values().any(|sub| is_left(sub.row(position).at));

@@ -26,8 +26,9 @@ impl Queue {
 }
 
 impl Naive {
-    /// Recomputes each subscription's unused credit. Call before a publish, because messages that
-    /// consumers would take at once do not count against the limits on ready messages.
+    /// Recomputes each subscription's unused consumer credit. Call before a publish, because
+    /// messages that consumers would take at once do not count against the limits on ready
+    /// messages.
     pub(crate) fn update_free_credit(&mut self) {
         for queue in self
             .queues
@@ -45,12 +46,12 @@ impl Naive {
         }
     }
 
-    /// Assigns ready messages in every subscription. Where the machine reports that it stopped
-    /// early, the model assigns the same number.
+    /// Assigns ready messages to consumers in every subscription. If the real state machine reports
+    /// that it stopped early, the model stops after the same number.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
-        // If a subscription had assignments left over and the real machine reports no progress for
-        // it, it assigned none.
+        // A subscription with unfinished assignment work, for which the real state machine reports
+        // nothing, assigned no messages in this entry.
         given.extend(
             self.unassigned
                 .iter()
@@ -95,8 +96,8 @@ impl Naive {
 }
 
 impl Sub {
-    /// The subscription's consumers. One that is on standby, or has not migrated after a seek or
-    /// purge, has no credit.
+    /// The subscription's consumers, with their credit. A consumer has none while it is on standby,
+    /// or until it has been moved to the subscription's new state after a seek or purge.
     fn consumer_credits(&self, all: &BTreeMap<u64, Consumer>) -> Vec<ConsumerCredit> {
         let own = || {
             all.iter()
@@ -137,7 +138,7 @@ impl Sub {
             return;
         }
         if self.order() == Order::Total {
-            // The consumer that attached first has the lowest id.
+            // The single active consumer is the one that attached first, which has the lowest id.
             let Some(active) = consumers.first() else {
                 return;
             };
@@ -179,8 +180,8 @@ impl Sub {
         }
     }
 
-    /// The first message that the rate and concurrency limits allow, and the consumer whose turn it
-    /// is. Messages suspected of crashing consumers go first.
+    /// The first message that the rate and concurrency limits allow, and the next consumer in
+    /// round-robin order. Messages suspected of crashing consumers go first.
     fn next_within_limits(
         &self,
         sizes: &Sizes,
@@ -245,8 +246,8 @@ impl Sub {
         });
     }
 
-    /// Gives the first eligible consumer the lowest available message of a key that it already
-    /// holds.
+    /// Leases the first available message of a key to the consumer that already holds messages of
+    /// that key, for the first such consumer that is eligible.
     fn assign_from_held_key(
         &mut self,
         sizes: &Sizes,

@@ -1,4 +1,4 @@
-//! The catalogue and its copies in the reference model.
+//! The catalogue (cluster metadata) in the reference model, and its copies in other shards.
 
 use prost::Message as _;
 use quorate_machine::catalogue::Catalogue;
@@ -14,7 +14,7 @@ use crate::naive::{Ends, Known, Naive, Space};
 use crate::partitions::is_stored_namespace;
 
 impl Naive {
-    /// The catalogue's records.
+    /// The cluster metadata that the catalogue currently holds.
     pub fn catalogue(&self) -> Catalogue {
         let user = |(name, Known { id, revision, user }): (&String, &Known)| UserCopy {
             name: name.clone(),

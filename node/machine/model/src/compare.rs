@@ -25,8 +25,8 @@ use crate::view;
 /// `Ok`, or a description of the mismatch.
 pub type Same = Result<(), String>;
 
-/// Names a queue in the machine's reads. For a partitioned queue, the namespace includes the
-/// partition.
+/// Identifies a queue when reading the real state machine. For a partitioned queue, the namespace
+/// includes the partition.
 #[derive(Clone, Copy)]
 struct QueueName<'a> {
     namespace: &'a str,
@@ -69,9 +69,9 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
     )
 }
 
-/// Tells the model which obsolete rows the machine has not garbage-collected yet. Until it has, the
-/// first stored position must not be compared. Any row left by a deleted queue makes a tick due at
-/// once.
+/// Tells the model which obsolete rows the real state machine has not garbage-collected yet. While
+/// a queue has any, its first stored position is not compared. Rows left by a deleted queue make a
+/// tick due at once.
 pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let table = Table::Garbage as u8;
     let mut from = vec![table];
@@ -93,8 +93,8 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
             (19 | 20, _) => {}
-            // A consumer that still had to migrate, end or be assigned messages may have detached
-            // meanwhile.
+            // Unfinished background work on a consumer may outlive that consumer, and still makes a
+            // tick due.
             (1 | 2 | 8 | 9 | 10 | 14..=18, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
             // The model tracks unfinished scans, detaches and assignments itself.
@@ -105,7 +105,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     Ok(())
 }
 
-/// Compares when the next tick is due.
+/// Checks that the real state machine and the model agree on when the next tick is due.
 pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
     let given = applied.next_deadline_ms;
     if naive.splitting.importing.is_some() {
@@ -201,7 +201,7 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
     Ok(())
 }
 
-/// Compares the results of every read, over the whole state.
+/// Checks that every read of the real state machine's state returns what the model predicts.
 pub fn reads(store: &impl Read, naive: &Naive) -> Same {
     check_equal(
         "time",
@@ -562,7 +562,8 @@ fn compare_consumers(
     )
 }
 
-/// Clears the bytes saved by compression, which the model lacks. The invariant checks verify them.
+/// Zeroes the statistics of bytes saved by compression, which the model does not track. The
+/// invariant checks verify them instead.
 fn without_compressed_sizes(stat: read::Stat) -> read::Stat {
     read::Stat {
         saved_bytes: 0,
@@ -671,7 +672,7 @@ fn compare_traces(
                 .iter()
                 .filter(|one| one.position == position && trace_bytes > 0);
             let mut expected: Vec<Event> = all.cloned().collect();
-            // A small trace may have dropped its oldest events.
+            // A message trace with a small size limit may have dropped its oldest events.
             if trace_bytes < TRACE_BYTES_MAX {
                 expected.drain(..expected.len().saturating_sub(found.len()));
             }
@@ -728,8 +729,8 @@ fn compare_log(
         .map(|(position, row)| (position, row.published_at_ms, row.due_ms, row.bytes.clone()))
         .collect();
     check_equal(&format!("what {name} stores"), &found, &expected)?;
-    // A superseded message may or may not be reported as missing, depending on whether its batch
-    // aged out first.
+    // A message replaced by a later one with the same key may or may not be reported as missing,
+    // depending on whether retention removed its batch first.
     let is_superseded =
         |position: &u64| queue.positions().contains(position) && queue.is_superseded(*position);
     missing.retain(|position| !is_superseded(position));
@@ -747,7 +748,7 @@ fn compare_peeks(
     sub: &Sub,
     state: Option<State>,
 ) -> Same {
-    // Small pages also test the page boundaries.
+    // Read in small pages, to test the page boundaries too.
     let mut found: Vec<Peeked> = Vec::new();
     let mut from: u64 = 0;
     loop {

@@ -18,7 +18,7 @@ const KEY: &str = "quorate-routing-key";
 const EXCHANGE: &str = "quorate-exchange";
 
 impl naive::Message {
-    /// The message's content, without any death history that the cluster did not write.
+    /// The message's content, without any dead-letter history headers that a client supplied.
     pub(crate) fn content_with_trusted_history(&self) -> Message {
         let mut content = self.content.clone();
         content
@@ -44,7 +44,8 @@ fn queues_since_rejection(deaths: &[String]) -> Vec<&str> {
     recent.filter_map(|death| death.lines().next()).collect()
 }
 
-/// A dead letter's routing class: its routing keys, and the values of these headers.
+/// A dead letter's routing class: its routing keys, and its values for the headers in `names`. Dead
+/// letters of one class are routed alike.
 pub(crate) fn routing_class(copy: &Message, names: &[String]) -> String {
     let values = |name: &String| {
         let own = Vec::from_iter(
@@ -242,8 +243,8 @@ impl Naive {
         result
     }
 
-    /// The least specific routing class that refines the dead letter's own class and already has an
-    /// outbox.
+    /// Among the groups of waiting dead letters (routing classes) that already have an outbox, the
+    /// least specific one that refines this dead letter's own class.
     pub(crate) fn waiting_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
         let names = &self
             .queues
@@ -265,8 +266,8 @@ impl Naive {
         finer.pop()
     }
 
-    /// Decides whether a dead letter must wait. It waits in the outbox of its routing class, unless
-    /// the cause blocks every class.
+    /// Decides whether a dead letter cannot be routed yet. It then waits in an outbox with those
+    /// that are routed alike, unless the cause blocks all dead letters.
     fn wait_result_if_blocked(
         &mut self,
         one: &Unsent,

@@ -7,20 +7,20 @@ use quorate_machine::tables::EventKind;
 pub struct Event {
     /// The message's position.
     pub position: u64,
-    /// What happened.
+    /// The kind of trace event.
     pub kind: EventKind,
-    /// The consumer that held the message; 0 if none.
+    /// The consumer that held the message. 0 means none.
     pub consumer: u64,
-    /// The lease's token.
+    /// The token of the lease that the trace event concerns.
     pub token: u64,
-    /// The attempt number.
+    /// The message's delivery attempt at the time of the event.
     pub attempt: u32,
     /// The failure reason, if one was given.
     pub reason: String,
 }
 
 impl Event {
-    /// An event that involves no lease.
+    /// Creates a trace event that involves no lease.
     pub(crate) fn without_lease(position: u64, kind: EventKind) -> Self {
         Self {
             position,

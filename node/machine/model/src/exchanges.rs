@@ -1,4 +1,4 @@
-//! Exchanges and bindings: every message is compared with every binding.
+//! Exchanges and bindings in the reference model, which tests every message against every binding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use quorate_terms::topics;
 use crate::naive::{Naive, invalid};
 use crate::namespaces::path;
 
-/// The exchanges and bindings of a namespace, each with its owners.
+/// The exchanges and bindings of a namespace, each with the users who declared it (its owners).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
     /// Each exchange and the user ids of its owners, by exchange name.
@@ -108,8 +108,8 @@ fn matches_topic(pattern: &[&str], key: &[&str]) -> bool {
     }
 }
 
-/// The headers that bindings can match. Since version 6, they include those packed into another
-/// header's value, and the summary of the dead-letter history.
+/// The headers that bindings can match. Since format version 6, they include those packed into
+/// another header's value, and the summary of the dead-letter history.
 pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
     let mut all: Vec<_> = message
         .headers
@@ -286,7 +286,8 @@ impl Naive {
         )
     }
 
-    /// Like `may_forward`, for a dead-letter or alternate exchange.
+    /// Whether the user `owner` may forward from `from` to `to` through a dead-letter or alternate
+    /// exchange.
     pub(crate) fn topology_may_forward(
         &self,
         owner: u64,
@@ -338,8 +339,8 @@ impl Naive {
         self.route_message(namespace, message, false).1
     }
 
-    /// The queues that a message reaches; without `checks_owners`, also through stopped bindings,
-    /// whose owners lack the permission.
+    /// The queues that a message is routed to. Unless `checks_owners` is set, this includes routes
+    /// through bindings whose owners have lost the permission.
     pub(crate) fn reached_queues(
         &self,
         namespace: &str,
@@ -369,7 +370,7 @@ impl Naive {
         if message.exchange().is_empty() {
             queues.extend(message.routing_keys().iter().map(ToString::to_string));
         }
-        // A path has at most as many hops as there are exchanges.
+        // No route has more hops than there are exchanges, so that many rounds find all routes.
         for (name, (exchange, owners)) in topology
             .exchanges
             .iter()
@@ -543,8 +544,8 @@ impl Naive {
             self.check_validated(command, queue, indexes)?;
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
-        // Partitioned queues go first and are never left to later entries, because the response
-        // must report the messages that are relayed to other partitions.
+        // Publish to partitioned queues first, and never in a later Raft entry, because the
+        // response must report the messages that are relayed to other partitions.
         let is_plain =
             |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
         let mut queues = Vec::from_iter(queues);

@@ -1,5 +1,5 @@
-//! Fan-outs that take several entries, in the reference model. Each pending copy carries its own
-//! messages.
+//! Fan-outs that span several Raft entries, in the reference model. Each target queue's pending
+//! copy carries its own messages.
 
 use prost::Message as _;
 use quorate_machine::command::ForwardOn;
@@ -16,7 +16,7 @@ use crate::namespaces::{parts, path};
 use crate::partitions::Source;
 
 impl Unsent {
-    /// Whether this copy comes from a client's publish rather than a dead letter.
+    /// Whether this pending copy comes from a client's publish rather than from dead-lettering.
     pub(crate) fn is_published(&self) -> bool {
         self.routed.is_some() && self.dead_letter.is_none()
     }
@@ -35,7 +35,7 @@ impl Unsent {
 }
 
 impl Naive {
-    /// How many queues get a message in the entry that routes it.
+    /// The most target queues that receive a message in the same Raft entry that routes it.
     pub(crate) fn copies_per_entry_max(&self) -> usize {
         if self.has_outboxes {
             (self.entry_rows.unwrap_or(ENTRY_ROWS) / ROWS_PER_COPY) as usize
@@ -44,13 +44,13 @@ impl Naive {
         }
     }
 
-    /// Whether a message that reaches this many queues is stored separately from the rest of its
-    /// batch.
+    /// Whether a message that fans out to this many queues has its body stored once for all of
+    /// them, separately from the rest of its batch.
     pub(crate) fn is_shared(&self, message: &Message, queues: usize) -> bool {
         self.has_outboxes && queues > 1 && message.body.len() >= SHARED_BYTES_MIN
     }
 
-    /// Defers a publish to a queue until later entries.
+    /// Postpones a fan-out's publish to one target queue until later Raft entries.
     pub(crate) fn defer(
         &mut self,
         namespace: &str,
@@ -90,7 +90,8 @@ impl Naive {
         Ok(())
     }
 
-    /// Rejects a later batch of a transaction that would overtake a deferred one.
+    /// Rejects a transaction's publish to a queue if its earlier publish to that queue was
+    /// postponed to a later Raft entry, because it would overtake that one.
     pub(crate) fn check_not_deferred(&self, namespace: &str, queue: &str) -> Result<(), Refusal> {
         let what = "subscriptions that the publishes of a transaction reach";
         match self.deferred.contains(&path(namespace, queue)) {
@@ -215,7 +216,7 @@ impl Naive {
         }
     }
 
-    /// Stores a dead letter in a queue, in an entry before version 6.
+    /// Stores a dead letter in a queue, or drops it, as entries before format version 6 do.
     pub(crate) fn store_or_drop(&mut self, one: &Unsent, name: &str, copy: &Message) -> CopyResult {
         self.store_copy(one, 0, name, std::slice::from_ref(copy))
     }

@@ -63,7 +63,7 @@ pub(crate) fn resolve_settings(given: &Settings) -> Result<Settings, Refusal> {
     )?;
     let first = given.backoff_first_ms;
     let last = given.backoff_last_ms;
-    // The default is adjusted so that it never conflicts with an explicit bound.
+    // Cap the default initial backoff at the maximum backoff, if the command sets one.
     let first_default = match last {
         0 => BACKOFF_FIRST_MS_DEFAULT,
         last => BACKOFF_FIRST_MS_DEFAULT.min(last),
@@ -192,7 +192,7 @@ fn resolve_on_full(field: &'static str, given: i32, has_limit: bool) -> Result<O
     Ok(if is_default { OnFull::Reject } else { given })
 }
 
-/// Validates a filter. One without conditions becomes `None`.
+/// Validates a subscription's message filter. A filter without conditions becomes `None`.
 pub(crate) fn resolve_filter(given: Option<&Filter>) -> Result<Option<Filter>, Refusal> {
     let Some(filter) = given else { return Ok(None) };
     let is_fine = filter.subject.len() <= SUBJECT_BYTES_MAX
@@ -205,7 +205,7 @@ pub(crate) fn resolve_filter(given: Option<&Filter>) -> Result<Option<Filter>, R
     Ok(has_a_condition.then(|| filter.clone()))
 }
 
-/// Checks a command's expected revision. 0 matches any.
+/// Checks the revision that a command expects against the current one. 0 matches any revision.
 pub(crate) fn check_revision(given: u64, current: u64) -> Result<(), Refusal> {
     if given == 0 || given == current {
         Ok(())

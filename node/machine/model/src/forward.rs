@@ -18,14 +18,15 @@ use crate::partitions::{Placing, Source};
 /// The most queues that a message is forwarded through.
 const HOPS_MAX: usize = 8;
 
-/// The result of one attempt to copy a message.
+/// The result of one attempt to forward or dead-letter a copy of a message.
 #[derive(Clone, PartialEq)]
 pub(crate) enum CopyResult {
     Stored,
     /// The copy was moved to the outboxes of its target queues.
     Queued,
     Blocked(Blocked),
-    /// The copy must wait with the other dead letters of this routing class.
+    /// The dead letter must wait, in one outbox with those that are routed alike. The string
+    /// identifies that group.
     WaitsWithClass(Blocked, String),
     Dropped(&'static str),
 }
@@ -147,13 +148,13 @@ fn build_forwarded_copy(
 }
 
 impl Naive {
-    /// Rejects rules that name a missing queue, or one with a schema.
+    /// Rejects forward rules whose target queue does not exist or has a schema.
     pub(crate) fn check_forward_targets(
         &self,
         namespace: &str,
         rules: &Forward,
     ) -> Result<(), Refusal> {
-        // Only partition 0 has all queues, so the others trust its check.
+        // Only partition 0 has all queues, so a definition relayed from it is not checked again.
         let is_checked = self.transit.placing != Placing::Arrived;
         for to in rules.queues().filter(|_| is_checked) {
             let target = self.queues.get(&path(namespace, to));
@@ -238,8 +239,8 @@ impl Naive {
         }
     }
 
-    /// After an entry's commands, forwards as many copies as the real machine reports, or all of
-    /// them if the model runs alone.
+    /// After a Raft entry's commands, forwards pending copies of messages: as many as the real
+    /// state machine reports, or all of them if the model runs alone.
     pub(crate) fn forward_all(&mut self) {
         self.enqueue_given_up();
         self.forwarded.clear();
@@ -280,7 +281,8 @@ impl Naive {
         self.apply_pressure(true);
     }
 
-    /// Sorts the new pending copies, and appends them to the forwarding queue.
+    /// Sorts the dead letters and forwarded copies that this Raft entry created, and queues them
+    /// for forwarding.
     fn enqueue_given_up(&mut self) {
         let mut given_up = std::mem::take(&mut self.given_up);
         given_up.sort_by_key(|one| (one.from, one.position));
@@ -316,7 +318,8 @@ impl Naive {
             .queues
             .get(&one.to)
             .filter(|queue| queue.namespace == one.namespace);
-        // A source queue that this entry has deleted still relays its copies to partition 0.
+        // Copies are relayed to partition 0 even if the current Raft entry has deleted their source
+        // queue.
         let has_source = self.queues_at_start.contains(&one.from.0);
         let passes = has_source && self.must_relay_to_first(namespace, to);
         if target.is_none() && !passes {

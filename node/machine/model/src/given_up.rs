@@ -9,17 +9,18 @@ use quorate_machine::message::{self, Header};
 pub struct GivenUp {
     pub(crate) position: u64,
     pub(crate) on: ForwardOn,
-    /// The `forwarded-*` headers for its copy.
+    /// The `forwarded-*` headers to add to the message's forwarded copy.
     pub(crate) forward_headers: Vec<Header>,
 }
 
-/// A pending copy of a message.
+/// A copy of a message that waits to be published to another queue, by a forward rule,
+/// dead-lettering or a fan-out.
 #[derive(Clone, Debug)]
 pub struct Unsent {
     /// The source's queue id and subscription number, and why the message is forwarded.
     pub(crate) from: (u64, u32, ForwardOn),
     pub(crate) position: u64,
-    /// The path of the target queue.
+    /// The target queue's key in the model: its namespace and name.
     pub(crate) to: String,
     /// Id of the target queue's namespace.
     pub(crate) namespace: u32,
@@ -27,7 +28,7 @@ pub struct Unsent {
     pub(crate) owners: Vec<u64>,
     /// The name of the source queue.
     pub(crate) source: String,
-    /// The name of the subscription with the rule; empty for a dead-letter exchange.
+    /// The name of the subscription that has the forward rule; empty for a dead-letter exchange.
     pub(crate) subscription: String,
     /// The encoded size of the original message.
     pub(crate) bytes: u64,
@@ -35,23 +36,24 @@ pub struct Unsent {
     pub(crate) routed: Option<(Vec<message::Message>, String)>,
     /// The target queue, if it could not accept the copy at the first attempt.
     pub(crate) only: Option<String>,
-    /// Set if some of the routed messages have a shared body, so that they are stored one at a
-    /// time.
+    /// Whether the routed messages must be stored one at a time, because some share their body with
+    /// other target queues.
     pub(crate) singly: bool,
-    /// The copy's class, if it waits in a separate outbox: with copies that are routed the same
-    /// way, or with those that a queue rejects as invalid.
+    /// Identifies the separate outbox in which the copy waits, if any: one for copies that are
+    /// routed alike, or one for those that a queue rejects as invalid.
     pub(crate) class: Option<String>,
-    /// The copy has had to wait because no route matched it.
+    /// Whether the copy has had to wait because no route matched it.
     pub(crate) has_waited: bool,
-    /// The target queue was reachable only through bindings whose owners lack the permission.
+    /// Whether the target queue was reachable only through bindings whose owners lack the
+    /// permission.
     pub(crate) is_stopped: bool,
-    /// The source queue was purged while this copy was pending.
+    /// Whether the source queue was purged while this copy was pending.
     pub(crate) is_purged: bool,
     /// The message to publish; `None` if forwarding would loop.
     pub(crate) copy: Option<message::Message>,
-    /// Replaces `copy` in an entry of format version 1.
+    /// The message to publish instead of `copy` if the Raft entry has format version 1.
     pub(crate) first_version_copy: Option<message::Message>,
-    /// The dead-letter exchange, if that is the target. `copy` is then the message with its
-    /// history.
+    /// The dead-letter exchange, if that is the target. `copy` then includes the dead-letter
+    /// history headers.
     pub(crate) dead_letter: Option<quorate_machine::command::DeadLetter>,
 }

@@ -1,5 +1,5 @@
-//! Facts that the model takes from the machine's responses, because it counts neither rows nor
-//! stored bytes.
+//! Facts that the reference model takes from the real state machine's responses, because the model
+//! counts neither rows nor stored bytes.
 
 use quorate_machine::Applied;
 use quorate_machine::command::{Batch, Op};
@@ -8,32 +8,34 @@ use quorate_machine::work::Step;
 
 use crate::naive::Naive;
 
-/// Why the machine applied only part of a command, or none of it.
+/// Why the real state machine applied only part of a command, or none of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Hint {
     /// The namespace's byte quota rejected the command.
     OverQuota,
-    /// The byte quota rejected the relayed message with this number.
+    /// The namespace's byte quota rejected the relayed message with this sequence number.
     OverQuotaAt(u64),
-    /// The entry ran out of work budget for relayed messages from this relay number on, if there
-    /// were any.
+    /// The Raft entry's work budget ran out before the relayed message with this sequence number,
+    /// if there was one.
     RelayedUpTo(u64),
-    /// A relay command tried to bypass blocked parcels, and only these parcels fitted in the quota
-    /// and the entry's budget.
+    /// A relay command tried to deliver batches ahead of blocked ones. Only the batches with these
+    /// sequence numbers fitted in the quota and the Raft entry's work budget.
     Overtaken(Vec<u64>),
 }
 
-/// What the machine reports about an entry, for [`Naive::follow_with`].
+/// What the real state machine reports about a Raft entry and the model cannot compute. Passed to
+/// [`Naive::follow_with`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Hints {
     steps: Vec<Step>,
-    /// For each command, why the machine applied it only in part, and the background work that it
-    /// rolled back. Empty if no command has either.
+    /// For each command, why the real state machine applied it only in part, and the background
+    /// work that it rolled back. Empty if neither happened to any command.
     commands: Vec<(Option<Hint>, Vec<Step>)>,
 }
 
 impl Hints {
-    /// Extracts the hints from an entry that the machine has applied.
+    /// Extracts what the model cannot compute from the real state machine's result for a Raft
+    /// entry.
     pub fn of(applied: &Applied) -> Self {
         let is_quota =
             |refusal: &Refusal| matches!(refusal, Refusal::QuotaReached { what: "bytes", .. });
@@ -65,14 +67,15 @@ impl Hints {
 }
 
 impl Naive {
-    /// Like [`Naive::follow`], for an entry that may have relays or reach a byte quota.
+    /// Applies a Raft entry like [`Naive::follow`], and also takes from `hints` where the real
+    /// state machine cut a relay short or reached a byte quota.
     pub fn follow_with(&mut self, entry: &Batch, hints: &Hints) -> Vec<Outcome> {
         self.hints = hints.commands.iter().cloned().collect();
         self.follow(entry, &hints.steps)
     }
 
-    /// Accepts the machine's report of a reached byte quota, provided that the command stores data
-    /// and the namespace has such a quota.
+    /// Rejects the command if the real state machine reported a full byte quota, provided that the
+    /// command stores data and the namespace has such a quota.
     pub(crate) fn check_byte_quota(&self, op: &Op) -> Result<(), Refusal> {
         match op {
             _ if self.hint != Some(Hint::OverQuota) => Ok(()),

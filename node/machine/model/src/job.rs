@@ -6,19 +6,19 @@ use quorate_machine::command::{Action, Selector};
 /// An unfinished redrive or discard.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// Id of its queue.
+    /// The id of the queue that the redrive or discard job works on.
     pub queue: u64,
-    /// Id of its subscription.
+    /// The id of the subscription that the redrive or discard job works on.
     pub sub: u32,
-    /// Whether it redrives or discards.
+    /// Whether the job redrives or discards parked messages.
     pub action: Action,
-    /// Selects the messages.
+    /// Selects the parked messages that the job processes.
     pub selector: Selector,
     /// The position after the last one that the job covers.
     pub end: u64,
     /// All individually parked messages before this position have been processed.
     pub next: u64,
-    /// When the job continues.
+    /// When the job processes its next messages.
     pub due_ms: u64,
     /// The message keys that were parked when the job began, and that it has not processed yet.
     /// Keys that were parked later may have been skipped.

@@ -9,19 +9,20 @@ use quorate_machine::reply::{Outcome, Refusal, Reply};
 use crate::naive::{At, Consumer, Naive};
 use crate::namespaces::parts;
 
-/// How a queue was declared.
+/// A queue's declared options, its owners and its expiry time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Declared {
-    /// Its options.
+    /// The options with which the queue was declared.
     pub options: QueueOptions,
-    /// The users who declared it, the latest first.
+    /// The ids of the users who declared the queue, the latest first.
     pub owners: Vec<u64>,
     /// When the queue expires unless it is used again.
     pub expires_at_ms: Option<u64>,
 }
 
 impl Declared {
-    /// Whether it is an AMQP queue that may drop unroutable dead letters.
+    /// Whether this is an AMQP queue with at-most-once dead-lettering, which may drop unroutable
+    /// dead letters.
     pub(crate) fn is_at_most_once(&self) -> bool {
         let labels = &self.options.labels;
         let mut strategies = labels
@@ -133,7 +134,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// The consumers of a queue that are not passive.
+    /// A queue's consumers, except those with the passive role.
     pub(crate) fn active_consumers(&self, queue: u64) -> impl Iterator<Item = (&u64, &Consumer)> {
         self.consumers
             .iter()

@@ -27,7 +27,7 @@ pub(crate) fn validate(one: &SubOptions) -> Result<(), Refusal> {
 }
 
 impl Sub {
-    /// Whether it has a rate or concurrency limit.
+    /// Whether the subscription has a rate or concurrency limit.
     pub fn is_limited(&self) -> bool {
         self.options.rate > 0 || self.options.max_concurrency > 0
     }
@@ -46,7 +46,7 @@ impl Sub {
         }
     }
 
-    /// Whether the limits allow a delivery of this message.
+    /// Whether the rate and concurrency limits allow a delivery of the message at `position`.
     pub(crate) fn limits_allow(&self, position: u64) -> bool {
         let tenant = self.tenant_of(position);
         let limit = self.options.max_concurrency as usize;
@@ -63,7 +63,7 @@ impl Sub {
                 .is_none_or(|(_, empty)| empty.is_none())
     }
 
-    /// Counts a delivery against the limits.
+    /// Counts a delivery against the subscription's rate and concurrency limits.
     pub(crate) fn count_delivery(&mut self, position: u64, now_ms: u64) {
         let tenant = self.tenant_of(position);
         self.row_mut(position).tenant = tenant;
@@ -122,8 +122,8 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Refills the empty rate limit buckets that are due: the one that the machine reports in
-    /// `step`, or else all of them.
+    /// Refills the rate limit's empty token buckets that are due: the one that the real state
+    /// machine reports in `step`, or else all of them.
     pub(crate) fn refill(&mut self, step: Option<Step>) {
         for sub in self
             .queues

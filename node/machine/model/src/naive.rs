@@ -37,15 +37,16 @@ pub enum At {
     },
     /// The message failed, and waits for its retry backoff to end.
     Retrying {
-        /// When it is ready again.
+        /// When the message becomes ready again.
         at_ms: u64,
     },
-    /// It was parked individually, not because of its key.
+    /// The message itself is parked, rather than held back because its key is parked.
     Parked {
-        /// It keeps its place, and blocks the later messages of its ordering domain.
+        /// Whether the parked message keeps its place in the order, and so blocks the messages
+        /// ordered after it.
         blocks: bool,
     },
-    /// It needs no further delivery.
+    /// The message needs no further delivery.
     Done,
     /// The subscription has not scanned this message or any later one yet.
     Unseen,
@@ -54,24 +55,25 @@ pub enum At {
 /// A message. The model keeps it until its queue is deleted.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// When it was published.
+    /// When the message was published.
     pub published_at_ms: u64,
     /// The message as the publisher encoded it.
     pub bytes: Bytes,
     /// The decoded message.
     pub content: message::Message,
-    /// Its priority, or 0 if it was relayed to a queue that had no priorities.
+    /// The message's priority, or 0 if it was relayed to a queue that had no priorities.
     pub priority: u32,
-    /// When it is due.
+    /// When the message becomes deliverable, after any delay.
     pub due_ms: u64,
     /// The TTL, counted from `due_ms`: the message's own, or else the queue's at the time of the
     /// publish. 0 means that it never expires.
     pub ttl_ms: u64,
-    /// Whether no tick has processed the message's expiry yet.
+    /// Whether the message's expiry has yet to be processed by a tick.
     pub expiry_is_ahead: bool,
-    /// A placeholder for a position that a lost message may have had.
+    /// Whether this is only a placeholder for a position that may have belonged to a message lost
+    /// in a data loss.
     pub is_lost: bool,
-    /// A forward rule published it, in an entry of version 2 or later.
+    /// Whether a forward rule published the message, in a Raft entry of format version 2 or later.
     pub was_forwarded: bool,
     /// The bytes counted against the queue's limit on ready bytes: the body size, if the queue had
     /// that limit when the message was published.
@@ -82,82 +84,82 @@ pub struct Message {
 /// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ends {
-    /// The last position used.
+    /// The last message position that the deleted queue used.
     pub position: u64,
-    /// The last token issued.
+    /// The last lease token that the deleted queue issued.
     pub token: u64,
 }
 
 /// A batch of messages that were published and stored together.
 #[derive(Clone, Debug)]
 pub struct Together {
-    /// The first position.
+    /// The position of the batch's first message.
     pub first: u64,
-    /// Position after the last.
+    /// The position after the batch's last message.
     pub end: u64,
-    /// When they were published.
+    /// When the batch was published.
     pub published_at_ms: u64,
-    /// The batch was found to exceed the queue's retention limits on age, size or count.
+    /// Whether the batch was found to exceed the queue's retention limits on age, size or count.
     pub is_past: bool,
 }
 
-/// A message in a subscription.
+/// One subscription's delivery state for one message.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// Its position.
+    /// The message's position in its queue.
     pub position: u64,
-    /// Its key; may be empty.
+    /// The message's ordering key; may be empty.
     pub key: Bytes,
-    /// Its priority; the highest goes first.
+    /// The message's priority; the highest is delivered first.
     pub priority: u32,
-    /// When it is due.
+    /// When the message becomes deliverable, after any delay.
     pub due_ms: u64,
-    /// When it expires.
+    /// When the message expires, if it has a TTL.
     pub expires_ms: Option<u64>,
-    /// Its delivery state.
+    /// The message's delivery state.
     pub at: At,
-    /// Failures so far, plus one.
+    /// The delivery attempt number: the failures so far, plus one.
     pub attempt: u32,
-    /// How many consecutive consumers died while holding it.
+    /// How many consecutive consumers died while holding the message.
     pub deaths: u32,
-    /// Number of leases, counting only entries of format version 5 or later.
+    /// How often the message was leased, counting only Raft entries of format version 5 or later.
     pub leases: u32,
-    /// Its most recent failures that had a reason.
+    /// The message's most recent failures for which a reason was given.
     pub failures: Vec<Failure>,
-    /// Its id; may be empty.
+    /// The id that the publisher gave the message; may be empty.
     pub id: String,
-    /// Its headers.
+    /// The message's headers.
     pub headers: Vec<message::Header>,
-    /// The tenant whose rate and concurrency limits the message's latest lease counted against; 0
-    /// if none.
+    /// The tenant whose rate and concurrency limits the message's latest lease counted against. 0
+    /// means none.
     pub tenant: u64,
     /// The progress that a consumer last reported.
     pub progress: Bytes,
-    /// It no longer expires, because it was parked individually, or its TTL ran out while its key
-    /// was parked.
+    /// Whether the message is exempt from expiry, because it was parked individually, or its TTL
+    /// ran out while its key was parked.
     pub is_kept: bool,
-    /// How it finished; `None` if it is unfinished, or was skipped or purged.
+    /// How the message finished; `None` if it is unfinished, or was skipped or purged.
     pub outcome: Option<EventKind>,
-    /// It was cancelled or dropped while a consumer held it.
+    /// Whether the message was cancelled or dropped while a consumer held it.
     pub was_interrupted: bool,
 }
 
 /// A subscription.
 #[derive(Clone, Debug)]
 pub struct Sub {
-    /// Id of its namespace.
+    /// The id of the subscription's namespace.
     pub namespace: u32,
-    /// Id of its queue.
+    /// The id of the subscription's queue.
     pub queue: u64,
-    /// Subscriptions of a queue are numbered as they are created.
+    /// The subscription's number within its queue, assigned in creation order.
     pub id: u32,
-    /// Its settings, with the defaults filled in.
+    /// The subscription's settings, with the defaults filled in.
     pub settings: Settings,
-    /// Selects its messages; `None` selects all.
+    /// Selects the messages that the subscription receives; `None` selects all.
     pub filter: Option<Filter>,
-    /// Its forward rules.
+    /// The rules that copy failed, expired or dropped messages to other queues.
     pub forward: Forward,
-    /// The id of the user who set the forward rules; 0 if they have no owner.
+    /// The id of the user who set the forward rules. 0 means that they have no owner.
     pub owner: u64,
     /// The queue's name and the subscription's name.
     pub names: (String, String),
@@ -165,50 +167,50 @@ pub struct Sub {
     pub given_up: Vec<GivenUp>,
     /// Whether the queue's dead-letter exchange applies.
     pub dead_letters: bool,
-    /// Only its oldest consumer that is not passive gets messages.
+    /// Whether only one consumer gets messages: the oldest that does not have the passive role.
     pub single_active: bool,
     /// Whether the subscription's messages are workflow runs.
     pub is_workflow: bool,
-    /// How many more messages its consumers would take, as of the current publish.
+    /// The unused credit of the subscription's consumers, in messages, as of the current publish.
     pub free_credit: u64,
-    /// Whether the current entry counts leases.
+    /// Whether the current Raft entry's format version counts how often each message is leased.
     pub counts_leases: bool,
-    /// The revision of its settings, filter and forward rules.
+    /// The revision of the subscription's settings, filter and forward rules.
     pub revision: u64,
     /// Whether delivery is paused.
     pub is_paused: bool,
-    /// Whether and how long the subscription waits for its old messages after the queue was
-    /// partitioned.
+    /// After a running queue is partitioned: the state of the subscription's wait for the older
+    /// messages to finish.
     pub cut: crate::partitions::Cut,
     /// The last position used by an earlier queue of the same name. A copy of [`Queue::before`].
     pub before: u64,
     /// The message at position `p` is at index `p - 1 - before`.
     pub rows: Vec<Row>,
-    /// The number of leading rows that are known to be done. Scans skip them.
+    /// How many messages at the front of `rows` are known to be done. Scans skip them.
     pub done_up_to: usize,
-    /// The keys that are parked.
+    /// The ordering keys that are parked, so that none of their messages is delivered.
     pub parked_keys: BTreeSet<Bytes>,
     /// The token of the latest lease.
     pub last_token: u64,
-    /// The lowest value for new tokens, raised after a data loss.
+    /// The lower bound for new lease tokens, raised after a data loss so that none is reused.
     pub numbers_from: u64,
     /// The consumer that the round-robin served last.
     pub served_last: u64,
-    /// Consumers that have not migrated since a seek or purge, with their unrevoked leases in
-    /// position order.
+    /// Consumers not yet moved to the subscription's new state after a seek or purge, with their
+    /// unrevoked leases in position order.
     pub following: BTreeMap<u64, Vec<Lease>>,
-    /// Counters since it was created or last moved by a seek.
+    /// The subscription's counters, since it was created or last moved by a seek.
     pub counts: Counts,
-    /// Its options, with the defaults filled in.
+    /// The subscription's options, with the defaults filled in.
     pub options: SubOptions,
     /// Whether the subscription has ever had a rate or concurrency limit.
     pub had_limits: bool,
-    /// By tenant: when its token bucket is full again, in nanoseconds, and until when it counts as
-    /// empty.
+    /// The rate limit's token buckets, by tenant: when each is full again, in nanoseconds, and
+    /// until when it counts as empty.
     pub buckets: BTreeMap<u64, (u128, Option<u64>)>,
-    /// The finished messages, by id.
+    /// The statuses of finished messages, by message id.
     pub statuses: BTreeMap<String, crate::status::Record>,
-    /// The trace events of its messages.
+    /// The trace events of the subscription's messages.
     pub traced: Vec<Event>,
 }
 
@@ -218,19 +220,19 @@ pub struct Queue {
     /// When the newly partitioned queue is next checked for unfinished messages from before its
     /// partitioning.
     pub cut_check_ms: Option<u64>,
-    /// Id of its namespace.
+    /// The id of the queue's namespace.
     pub namespace: u32,
-    /// Queues are numbered as they are created.
+    /// The queue's id, assigned in creation order.
     pub id: u64,
-    /// Its own settings.
+    /// The queue's settings, as opposed to those of its subscriptions.
     pub settings: QueueSettings,
-    /// Patterns of the subjects that are routed to it.
+    /// Patterns of the subjects that are routed to the queue.
     pub routes: Vec<String>,
-    /// The id of the user who set the routes; 0 if they have no owner.
+    /// The id of the user who set the routes. 0 means that they have no owner.
     pub owner: u64,
-    /// The revision of its settings and routes.
+    /// The revision of the queue's settings and routes.
     pub revision: u64,
-    /// When it was created.
+    /// When the queue was created.
     pub created_at_ms: u64,
     /// The last position used by an earlier, deleted queue of the same name.
     pub before: u64,
@@ -239,30 +241,34 @@ pub struct Queue {
     pub last_token: u64,
     /// The message at position `p` is at index `p - 1 - before`.
     pub messages: Vec<Message>,
-    /// The lowest value for new positions and tokens, raised after a data loss.
+    /// The lower bound for new positions and lease tokens, raised after a data loss so that none is
+    /// reused.
     pub numbers_from: u64,
-    /// The stored batches.
+    /// The published batches that are still stored.
     pub batches: Vec<Together>,
     /// The queue's subscriptions, by name.
     pub subs: BTreeMap<String, Sub>,
     /// The highest subscription number used so far.
     pub last_sub: u32,
-    /// The machine may store unneeded messages until the next tick, so the first stored position
-    /// must not be compared.
+    /// Whether the real state machine may keep unneeded messages until its next tick. If so, the
+    /// first stored position is not compared.
     pub is_unswept: bool,
     /// The trace events that apply to all subscriptions.
     pub traced: Vec<Event>,
-    /// The trace's size limit was changed, so the machine may have fewer or more events.
+    /// Whether the message trace's size limit was changed, so that the real state machine may hold
+    /// fewer or more events than the model.
     pub is_trace_cut: bool,
-    /// Its options.
+    /// The queue's declared options, its owners and its expiry time.
     pub declared: crate::lifetime::Declared,
-    /// The backpressure error for publishes, set while the queue has too many pending copies.
+    /// The backpressure error for publishes, set while too many of the queue's messages wait to be
+    /// copied to other queues.
     pub pressure: Option<Refusal>,
-    /// Names of the headers by which waiting dead letters are grouped into routing classes.
+    /// The names of the headers whose values group waiting dead letters into those that are routed
+    /// alike.
     pub class_headers: Vec<String>,
-    /// Number of purges, counting only entries of format version 7 or later.
+    /// How often the queue was purged, counting only Raft entries of format version 7 or later.
     pub purges: u64,
-    /// Set if it is partitioned.
+    /// The queue's partitioning; `None` if it is not partitioned.
     pub partitioning: Option<crate::partitions::Partitioning>,
     /// A workflow's runs, by position.
     pub runs: BTreeMap<u64, crate::workflows::Run>,
@@ -271,27 +277,27 @@ pub struct Queue {
 /// A consumer session.
 #[derive(Clone, Debug)]
 pub struct Consumer {
-    /// Id of its namespace.
+    /// The id of the consumer's namespace.
     pub namespace: u32,
     /// The session's name.
     pub session: Bytes,
-    /// Id of its queue.
+    /// The id of the queue that the consumer reads.
     pub queue: u64,
-    /// Id of its subscription.
+    /// The id of the subscription that the consumer reads.
     pub sub: u32,
-    /// How many times it has attached.
+    /// How many times the consumer has attached.
     pub generation: u64,
-    /// How many messages it may hold.
+    /// How many messages the consumer may hold.
     pub credit: u32,
-    /// It gets no more messages while it holds this many bytes.
+    /// The consumer gets no more messages while it holds this many bytes.
     pub credit_bytes: u64,
     /// How long the session survives after its stream disconnects.
     pub session_timeout_ms: u64,
-    /// Whether it is disconnected, and why.
+    /// Whether the consumer is disconnected, and why.
     pub away: Away,
-    /// Its display name.
+    /// The consumer's display name.
     pub label: String,
-    /// Whether it is shared, exclusive or passive.
+    /// Whether the consumer is shared, exclusive or passive.
     pub role: quorate_machine::command::Role,
     /// Consumers with a higher priority are served first.
     pub priority: i32,
@@ -299,10 +305,10 @@ pub struct Consumer {
     pub discards: bool,
 }
 
-/// A user.
+/// A user account in the reference model.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Known {
-    /// Users are numbered as they are created.
+    /// The user's id, assigned in creation order.
     pub id: u64,
     /// Grows with each change of the user.
     pub revision: u64,
@@ -313,11 +319,11 @@ pub struct Known {
 /// A KV entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Kept {
-    /// The version of the last write.
+    /// The key's version, assigned by its last write.
     pub version: u64,
-    /// The value.
+    /// The value stored under the key.
     pub value: Bytes,
-    /// When it expires.
+    /// When the key expires, if it has a TTL.
     pub expires_ms: Option<u64>,
     /// Whether the entry is counted as an idempotency key rather than an ordinary KV key.
     pub is_record: bool,
@@ -328,37 +334,39 @@ pub struct Kept {
 /// A namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Space {
-    /// Namespaces are numbered in creation order from 2; `default` is 1.
+    /// The namespace's id. `default` is 1, and the others are numbered in creation order from 2.
     pub id: u32,
-    /// The revision of its quotas.
+    /// The revision of the namespace's quotas.
     pub revision: u64,
-    /// Its quotas.
+    /// The namespace's quotas.
     pub quotas: Quotas,
-    /// Where positions and tokens start for a queue name without a tombstone.
+    /// Where positions and lease tokens start for a new queue, unless a tombstone of a deleted
+    /// queue has its name.
     pub floor: Ends,
     /// The highest position and token of any deleted queue.
     pub top: Ends,
     /// The version of the last KV write.
     pub last_version: u64,
-    /// The partition count that a queue must have for one transaction to use both its leases and
-    /// this namespace's KV.
+    /// The partition count by which the namespace's KV keys are placed. A transaction can combine
+    /// KV keys with a queue's leases only if the queue has this count.
     pub key_partitions: u32,
 }
 
 /// The model's whole state. Named items of a namespace are keyed by [`crate::namespaces::path`].
 #[derive(Clone, Default)]
 pub struct Naive {
-    /// Replicated time.
+    /// The state machine's clock, taken from the timestamps of Raft entries.
     pub now_ms: u64,
-    /// Whether the current entry has version 1.
+    /// Whether the current Raft entry has format version 1.
     pub is_first_version: bool,
-    /// Whether the current entry is older than version 5.
+    /// Whether the current Raft entry's format is older than version 5, which added exchanges.
     pub is_before_exchanges: bool,
-    /// Whether the current entry has version 6 or later.
+    /// Whether the current Raft entry has format version 6 or later, which added outboxes.
     pub has_outboxes: bool,
-    /// Whether the current entry has version 7 or later.
+    /// Whether the current Raft entry has format version 7 or later, which added fan-ins and
+    /// events.
     pub has_joins: bool,
-    /// The id of the user who owns what the current command creates; 0 if none.
+    /// The id of the user who owns what the current command creates. 0 means no owner.
     pub(crate) owner: u64,
     /// The queues, by namespace and name.
     pub queues: BTreeMap<String, Queue>,
@@ -374,9 +382,10 @@ pub struct Naive {
     pub users: BTreeMap<String, Known>,
     /// Whether there has ever been a user.
     pub had_users: bool,
-    /// The catalogue's revision and sync state.
+    /// The revision of the catalogue (cluster metadata), and how far this shard's copy is
+    /// synchronized.
     pub progress: quorate_machine::catalogue::Progress,
-    /// Nodes and shards.
+    /// The cluster's nodes and shards.
     pub(crate) layout: quorate_machine::command::Layout,
     /// The namespaces in data shards, by name.
     pub(crate) placements: BTreeMap<String, quorate_machine::command::Placement>,
@@ -386,7 +395,7 @@ pub struct Naive {
     pub consumers: BTreeMap<u64, Consumer>,
     /// The producer sessions, by id.
     pub producers: BTreeMap<u64, Producer>,
-    /// The KV.
+    /// The key-value store, by namespace and key.
     pub kv: BTreeMap<String, Kept>,
     /// Exchanges and bindings, by the id of their namespace.
     pub topologies: BTreeMap<u32, crate::exchanges::Topology>,
@@ -400,55 +409,60 @@ pub struct Naive {
     pub ending: BTreeMap<u64, Consumer>,
     /// Subscriptions with more messages to assign, as queue id and subscription number.
     pub unassigned: BTreeSet<(u64, u32)>,
-    /// Unfinished redrives and discards, by id, as the machine reports them.
+    /// Unfinished jobs that redrive or discard parked messages, by the id that the real state
+    /// machine reports.
     pub jobs: BTreeMap<u64, Job>,
     /// The dead letters and forwarded copies that the current entry created.
     pub given_up: Vec<Unsent>,
-    /// The copies that wait to be forwarded.
+    /// The dead letters and forwarded copies that wait to be published to their targets.
     pub unsent: VecDeque<Unsent>,
-    /// The outboxes of copies that wait for their targets, by id.
+    /// The outboxes, by id. Each holds copies of messages that their target could not accept yet.
     pub outboxes: BTreeMap<u64, crate::outbox::Outbox>,
-    /// The outboxes that a tick in the current entry found due.
+    /// The ids of the outboxes that are due for a retry in the current Raft entry.
     pub(crate) due_outboxes: Vec<u64>,
     pub(crate) last_outbox: u64,
-    /// The machine's work budget per entry, if it is not the default. It determines how many queues
-    /// get a routed message at once.
+    /// The real state machine's work budget per Raft entry, in rows, if it is not the default. It
+    /// limits how many queues a fan-out reaches at once.
     pub entry_rows: Option<u64>,
-    /// The queues whose copies the current transaction has deferred to later entries.
+    /// The target queues of a fan-out that the current transaction has postponed to later Raft
+    /// entries.
     pub(crate) deferred: BTreeSet<String>,
     /// By the id of a deleted user: who deleted it, and its last grants.
     pub(crate) heirs: BTreeMap<u64, (u64, Vec<Grant>)>,
-    /// The bindings from before version 6, with the id of their namespace.
+    /// The bindings created before format version 6, with the id of their namespace.
     pub(crate) old_bindings: Vec<(u32, Binding)>,
-    /// The last entry's attempts to forward, each with its failure reason if it failed.
+    /// The last Raft entry's attempts to forward a message, each with its trigger and, if it
+    /// failed, the reason.
     pub forwarded: Vec<(ForwardOn, Option<&'static str>)>,
-    /// The effects of the current entry.
+    /// The effects of the current Raft entry, such as new leases.
     pub effects: Vec<Effect>,
-    /// The consumers that attached with `once` in the current entry.
+    /// The consumers that attached in the current Raft entry with the `once` flag set.
     pub attached_once: Vec<u64>,
     /// The steps of background work that the real machine reported and the model has not replayed
     /// yet. With `None`, the model does all work that is due.
     pub told: Option<Vec<Step>>,
     /// The steps of background work that the real machine rolled back for the current command.
     pub undone: Vec<Step>,
-    /// For each remaining command of the entry, why the machine applied it only in part, and the
-    /// background work that it rolled back.
+    /// For each remaining command of the Raft entry, why the real state machine applied it only in
+    /// part, and the background work that it rolled back.
     pub(crate) hints: VecDeque<(Option<crate::hints::Hint>, Vec<Step>)>,
     /// Why the real machine applied the current command only in part, or not at all.
     pub(crate) hint: Option<crate::hints::Hint>,
-    /// The messages in transit between partitions.
+    /// The messages that wait to be relayed between partitions, and the progress of the relays.
     pub transit: crate::partitions::Transit,
     /// The shard's state as the source or target of a split.
     pub splitting: crate::split::Splitting,
     /// The messages whose outcomes workflow runs wait for.
     pub calls: Vec<crate::workflows::Call>,
-    /// Step outcomes that have not been sent to their workflow runs yet.
+    /// Outcomes of workflow steps that have not been sent to their runs yet.
     pub outcomes: Vec<StepOutcome>,
-    /// The first mismatch between the background work that the machine reported and the model's.
+    /// The first mismatch between the background work that the real state machine reported and what
+    /// the model expected.
     pub wrong: Option<String>,
-    /// A subscription has had options, so the machine may have timers that only delete rows.
+    /// Whether any subscription has had options. If so, the real state machine may have cleanup
+    /// timers that the model lacks.
     pub had_options: bool,
-    /// A deleted queue or ended producer has left rows for a tick to clean up.
+    /// Whether a deleted queue or ended producer has left rows for a tick to clean up.
     pub unswept: bool,
     /// The ids of the queues that existed when the current entry began.
     pub(crate) queues_at_start: BTreeSet<u64>,
@@ -458,11 +472,12 @@ pub struct Naive {
     pub(crate) last_node: u64,
     pub(crate) last_user: u64,
     pub(crate) last_space: u32,
-    /// The highest format version that was requested.
+    /// The highest Raft entry format version that a command has asked to activate.
     pub(crate) raised_to: u32,
     /// How many times the cluster recovered from losing a majority of its members.
     pub(crate) data_loss_epoch: u64,
-    /// No position, token or version below this is issued any more.
+    /// The lower bound for new positions, lease tokens and KV versions, raised after a data loss so
+    /// that none is reused.
     pub(crate) numbers_from: u64,
     /// For the fairness check: maps each subscription that is waiting to scan its backlog to the
     /// first other subscription that was scanned in the meantime.
@@ -476,8 +491,8 @@ pub(crate) fn invalid(field: &'static str) -> Refusal {
     }
 }
 
-/// Removes and returns the next step of background work that the machine reported, if it satisfies
-/// the predicate.
+/// Removes and returns the next item of background work that the real state machine reported, if it
+/// satisfies `is_one`.
 pub(crate) fn take_step(
     told: &mut Option<Vec<Step>>,
     is_one: impl Fn(&Step) -> bool,

@@ -32,13 +32,13 @@ pub fn parts(path: &str) -> (&str, &str) {
 /// A namespace's resource counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Queues.
+    /// The number of queues.
     pub queues: u64,
-    /// Subscriptions.
+    /// The number of subscriptions.
     pub subscriptions: u64,
-    /// Consumer sessions.
+    /// The number of consumer sessions.
     pub consumers: u64,
-    /// Producer sessions.
+    /// The number of producer sessions.
     pub producers: u64,
 }
 

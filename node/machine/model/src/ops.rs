@@ -46,7 +46,7 @@ impl Naive {
         self.has_outboxes = version >= 6;
     }
 
-    /// Ends an entry, after its last command.
+    /// Finishes applying a Raft entry, after its last command.
     pub fn end(&mut self) {
         if std::mem::take(&mut self.splitting.has_just_activated) {
             return;
@@ -61,7 +61,8 @@ impl Naive {
         self.timestamp_statuses();
     }
 
-    /// Applies a log entry, doing only the background work that the machine reports in `steps`.
+    /// Applies a Raft entry, doing only the background work that the real state machine reports in
+    /// `steps`.
     pub fn follow(&mut self, entry: &Batch, steps: &[Step]) -> Vec<Outcome> {
         self.told = Some(steps.to_vec());
         let answers = self.apply(entry);
@@ -200,14 +201,15 @@ impl Naive {
             .ok_or_else(|| Refusal::UnknownQueue(name.into()))
     }
 
-    /// The subscription of a consumer.
+    /// Looks up a subscription by its queue's id and its own.
     pub(crate) fn sub_of(&mut self, queue: u64, sub: u32) -> &mut Sub {
         let queue = self.queues.values_mut().find(|row| row.id == queue);
         let sub = queue.and_then(|queue| queue.subs.values_mut().find(|row| row.id == sub));
         sub.expect("consumers end with their subscription")
     }
 
-    /// After a data loss, skips all numbers that may already have been issued.
+    /// After a data loss, skips all positions, lease tokens and KV versions that may already have
+    /// been issued.
     fn begin_epoch(&mut self, from: u64) {
         self.data_loss_epoch += 1;
         self.progress.is_recovering = self.progress.begun > 0 && self.progress.shard == 0;

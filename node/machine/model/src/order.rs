@@ -1,5 +1,5 @@
-//! Message ordering in the reference model: ordering domains, and the leases that a requeue
-//! revokes.
+//! Message ordering in the reference model: which messages must not overtake each other (an
+//! ordering domain), and the leases that a requeue revokes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,16 @@ use crate::naive::{At, Row, Sub};
 pub(crate) enum Disposition {
     /// The message was requeued ahead of the later ones.
     Requeued,
-    /// It was parked in place, and blocks the later messages.
+    /// The message was parked without leaving the order, so it blocks the later messages.
     Blocked,
     /// The message left the delivery order, so it no longer blocks later ones.
     Left(LeftHow),
-    /// It was parked along with its key, so no later message of the key stays leased.
+    /// The message was parked along with its key, so no later message of the key stays leased.
     LeftWithKey,
 }
 
 impl Disposition {
-    /// Whether the leases of later messages in its domain must be revoked.
+    /// Whether the leases of the messages ordered after this one must be revoked.
     pub(crate) fn revokes_later_leases(self) -> bool {
         matches!(
             self,
@@ -51,7 +51,7 @@ impl Row {
         self.deaths >= 2
     }
 
-    /// Whether its TTL has run out.
+    /// Whether the message's TTL has run out.
     pub(crate) fn is_expired(&self, now_ms: u64) -> bool {
         !self.is_kept
             && self
@@ -134,7 +134,8 @@ impl Sub {
         positions.iter().any(is_behind)
     }
 
-    /// Revokes the leases behind messages that were requeued, or that parked their key.
+    /// Revokes the leases of the messages ordered after those in `back`, which were requeued or
+    /// parked with their key.
     pub(crate) fn revoke_behind(&mut self, back: &[u64], now_ms: u64, effects: &mut Vec<Effect>) {
         let mut revoked = Vec::new();
         for row in self.open() {

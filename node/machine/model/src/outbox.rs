@@ -1,4 +1,5 @@
-//! Outboxes in the reference model: copies that wait, in order, until their target accepts them.
+//! Outboxes in the reference model: forwarded copies of messages that wait, in order, until their
+//! target accepts them.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use crate::given_up::Unsent;
 use crate::naive::{Naive, take_step};
 use crate::namespaces::parts;
 
-/// The pending copies from one subscription to one target. Never empty.
+/// The copies of one subscription's messages that wait for one target to accept them. Never empty.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     copies: VecDeque<Unsent>,
@@ -46,14 +47,14 @@ impl Outbox {
 }
 
 impl Naive {
-    /// The number and size of a queue's pending copies.
+    /// The number and total size of the copies of a queue's messages that wait to be forwarded.
     pub fn pending(&self, queue: u64) -> (u64, u64) {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
         all.filter(|one| one.from.0 == queue)
             .fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
     }
 
-    /// How many published copies wait for capacity in a queue.
+    /// How many copies from clients' fan-out publishes wait for this target queue to have space.
     pub(crate) fn inbound_copy_count(&self, queue: u64) -> u64 {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
         all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none())
@@ -131,7 +132,8 @@ impl Naive {
         });
     }
 
-    /// Marks a purged queue's pending copies, so that they are tried only once more.
+    /// Marks the waiting copies of a purged queue's messages, so that forwarding is tried only once
+    /// more.
     pub(crate) fn purge_pending(&mut self, queue: u64) {
         let all = self
             .outboxes
@@ -141,8 +143,8 @@ impl Naive {
             .for_each(|one| one.is_purged = true);
     }
 
-    /// Retries the due outboxes: as many copies as the real machine reports, or all of them if the
-    /// model runs alone.
+    /// Retries forwarding from the outboxes that are due: as many copies as the real state machine
+    /// reports, or all of them if the model runs alone.
     pub(crate) fn retry_outboxes(&mut self) {
         for (nth, id) in std::mem::take(&mut self.due_outboxes)
             .into_iter()
@@ -228,8 +230,8 @@ impl Naive {
         }
     }
 
-    /// Sets which queues reject publishes for backpressure. Backpressure never rejects pending
-    /// copies.
+    /// Sets which queues reject publishes because too many of their messages wait to be forwarded.
+    /// This backpressure never rejects the forwarded copies themselves.
     pub(crate) fn apply_pressure(&mut self, applies: bool) {
         let of = |id| {
             (

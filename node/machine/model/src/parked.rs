@@ -1,4 +1,4 @@
-//! Exhausted and parked (dead-lettered) messages in the reference model.
+//! Messages that ran out of attempts, and parked (dead-lettered) messages, in the reference model.
 
 use bytes::Bytes;
 use quorate_machine::command::{Action, ForwardOn, OnExhausted, Selector, Unpark};
@@ -25,7 +25,7 @@ impl Sub {
         row.at == At::Ready && self.is_in_parked_key(row)
     }
 
-    /// Whether a message counts as parked.
+    /// Whether a message counts as parked, individually or through its key.
     pub fn is_parked(&self, row: &Row) -> bool {
         matches!(row.at, At::Parked { .. }) || self.is_parked_with_key(row)
     }
@@ -56,12 +56,12 @@ impl Sub {
         }
     }
 
-    /// Whether this attempt is the last.
+    /// Whether the message at `position` is on its last allowed attempt.
     pub(crate) fn is_exhausted(&self, position: u64) -> bool {
         self.settings.max_attempts > 0 && self.row(position).attempt >= self.settings.max_attempts
     }
 
-    /// Counts a failed attempt, and requeues or exhausts the message.
+    /// Counts a failed attempt. Requeues the message, or gives up on it if no attempts are left.
     pub(crate) fn fail(&mut self, position: u64, to: At, now_ms: u64) -> Disposition {
         self.counts.failed += 1;
         if !self.is_exhausted(position) {
@@ -73,7 +73,8 @@ impl Sub {
         self.exhaust(position, now_ms)
     }
 
-    /// Counts the death of the consumer that held a message, and requeues or exhausts the message.
+    /// Counts the death of the consumer that held a message. Requeues the message, or gives up on
+    /// it once it reaches its limit.
     pub(crate) fn count_consumer_death(&mut self, position: u64, now_ms: u64) -> Disposition {
         if self.row(position).is_suspect() {
             self.record_reason(position, "its consumer died", now_ms);
@@ -285,8 +286,8 @@ impl Naive {
         }
     }
 
-    /// Replays the progress that the machine reported for a redrive or discard job. Returns how
-    /// many messages it affected.
+    /// Replays the progress that the real state machine reported for a redrive or discard job.
+    /// Returns how many messages it affected.
     fn replay_job_steps(&mut self, job: &mut Job) -> u64 {
         let mut messages = 0;
         let is_of_job = |step: &Step| {
@@ -325,8 +326,8 @@ impl Naive {
         messages
     }
 
-    /// Saves the rest of a job for a later tick, if the machine reports one. Returns the job's id,
-    /// or 0.
+    /// Saves the rest of a redrive or discard job for a later tick, if the real state machine left
+    /// it unfinished. Returns the job's id, or else 0.
     fn save_unfinished_job(&mut self, job: Job) -> u64 {
         match take_step(&mut self.told, |step| step.kind == Kind::JobLeft) {
             Some(step) => {

@@ -26,12 +26,13 @@ use crate::partitions::{Parcel, Placing, Way, partition, plain};
 
 const REJECTED: &str = "$rejected-steps";
 
-/// The partition in which a change to a fan-in or event (a step) is applied.
+/// The partition that stores a fan-in's or event's state, and the context in which a change to it
+/// is applied.
 struct Home {
     /// The partition's name, as `namespace@partition`.
     namespace: String,
-    /// Whether the `Join` was already confirmed to the client, so that it can no longer be
-    /// rejected.
+    /// Whether this change to a fan-in or event was already confirmed to the client, so that it can
+    /// no longer be rejected.
     is_accepted: bool,
     /// Whether the same transaction both waits for the event and signals it.
     is_paired: bool,
@@ -97,7 +98,8 @@ fn find_conflict(join: &Join, record: Option<&Record>) -> Option<String> {
 }
 
 impl Naive {
-    /// Applies a transaction's `Join`, or relays it to the partition that stores its state.
+    /// Applies a transaction's change to a fan-in or event, or relays it to the partition that
+    /// stores that state.
     pub(crate) fn join(
         &mut self,
         namespace: &str,
@@ -122,7 +124,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Applies a `Join` that another partition has relayed.
+    /// Applies a change to a fan-in or event that another partition has relayed.
     pub(crate) fn receive_join(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
         if join.removes {
             return self.receive_removal(namespace, join);
@@ -176,8 +178,8 @@ impl Naive {
         )
     }
 
-    /// The message to publish for an event's waiter that has no timer. `None` if its queue was
-    /// purged or deleted.
+    /// The message to publish when a wait for an event ends, if it is not stored as a delayed
+    /// message. `None` if its queue was purged or deleted.
     fn untimed_waiter_message(&self, home: &Home, then: &Value) -> Option<Message> {
         let is_current = then["epoch"].is_null()
             || then["epoch"] == self.queue_epoch(home, text(&then["queue"]));
@@ -418,7 +420,7 @@ impl Naive {
         Ok((Record::new(kind, then), JoinOutcome::Kept))
     }
 
-    /// Fires the first timeout of a fan-in or event that is due at this time.
+    /// Times out the first fan-in or event whose deadline is `time_ms`.
     pub(crate) fn time_out_join(&mut self, time_ms: u64) {
         let due = self
             .kv

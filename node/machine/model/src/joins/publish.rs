@@ -1,4 +1,5 @@
-//! Publishes the messages of fan-ins and events, and sets and cancels the timers of waiters.
+//! Publishes the messages that fan-ins and events trigger, and sets and cancels the timeouts of
+//! waits for events.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -31,8 +32,9 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 }
 
 impl Naive {
-    /// Publishes a join's message. If the `Join` can no longer be rejected, the message goes to an
-    /// outbox when its queue rejects it or earlier messages are waiting.
+    /// Publishes the message that a fan-in or event triggers. If the change is already confirmed to
+    /// the client, the message waits in an outbox when its queue rejects it or earlier messages are
+    /// waiting.
     pub(super) fn publish_join_message(
         &mut self,
         home: &mut Home,

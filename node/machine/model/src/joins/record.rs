@@ -1,4 +1,4 @@
-//! The JSON records of fan-ins and events.
+//! The JSON values that store the state of fan-ins and events in the KV.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -27,7 +27,7 @@ const FIELDS: [&str; 16] = [
     "reason",
 ];
 
-/// The record of a fan-in or an event.
+/// The state of a fan-in or an event, parsed from its KV value.
 #[derive(Clone)]
 pub(super) struct Record {
     pub(super) kind: String,

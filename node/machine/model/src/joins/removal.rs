@@ -1,4 +1,4 @@
-//! Deletes the records of fan-ins and events, and cancels waiters, from any partition.
+//! Deletes fan-ins and events, and cancels waits for events, from any partition.
 
 use prost::Message as _;
 use quorate_machine::command::{Cancel, Cargo, Join, Put};
@@ -17,8 +17,8 @@ impl Naive {
         self.kv.get(&path(namespace, key)).and_then(Record::of)
     }
 
-    /// Relays the deletion of a join, or the cancellation of a wait, to partition 0, unless the key
-    /// has a value here. Returns whether it did.
+    /// Relays the deletion of a fan-in or event, or the cancellation of a wait, to partition 0,
+    /// unless the key has a value in this partition. Returns whether it was relayed.
     fn relay_removal(
         &mut self,
         namespace: &str,
@@ -129,7 +129,8 @@ impl Naive {
         published
     }
 
-    /// Cancels an event's waiter. Returns true if no message is left to cancel in this partition.
+    /// Cancels the wait for an event. Returns true if no message is left to cancel in this
+    /// partition.
     pub(crate) fn cancel_waiter(
         &mut self,
         namespace: &str,

@@ -1,4 +1,4 @@
-//! Event waiters whose timeout is not backed by a delayed message (a timer).
+//! Waits for events whose timeout is not stored as a delayed message.
 
 use quorate_machine::command::{Op, Retain};
 use quorate_machine::limits::TIMERS_WITHDRAWN_MAX;
@@ -10,8 +10,8 @@ use crate::naive::Naive;
 use crate::namespaces::{parts, path};
 
 impl Naive {
-    /// Moves the timeout, or cancels the waiter if `due_ms` is 0. Returns whether there is such a
-    /// waiter.
+    /// Reschedules a wait for an event whose timeout is not stored as a delayed message, or cancels
+    /// it if `due_ms` is 0. Returns whether there is such a wait.
     pub(crate) fn reschedule_untimed(
         &mut self,
         namespace: &str,

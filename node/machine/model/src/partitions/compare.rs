@@ -1,4 +1,4 @@
-//! Compares the machine's outboxes to other partitions with the model's.
+//! Compares the real state machine's outboxes to other partitions with the model's.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use crate::naive::Naive;
 use crate::namespaces::path;
 use crate::publish::split_messages;
 
-/// Compares every outbox, and its oldest parcels as the target would receive them.
+/// Compares every outbox to another partition, and its oldest batches as the target would receive
+/// them.
 pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
     let mut expected = BTreeMap::<&Way, Vec<(u64, &Parcel)>>::new();
     for (number, parcel) in &naive.transit.parcels {

@@ -12,14 +12,17 @@ use crate::namespaces::parts;
 /// A subscription's wait for the messages from before its queue was partitioned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cut {
-    /// The queue's next position when it was partitioned; 0 once no partition waits any more.
+    /// The queue's next position at the time it was partitioned. 0 means that no partition waits
+    /// for the older messages any more.
     pub position: u64,
-    /// The position at which the next check for unfinished old messages begins. Messages before it
-    /// cannot be redriven.
+    /// Where the next check for unfinished messages from before the partitioning begins. Messages
+    /// before this position cannot be redriven.
     pub checked: u64,
-    /// Whether this partition delivers nothing until partition 0 has finished the old messages.
+    /// Whether this partition delivers nothing until partition 0 has finished the messages from
+    /// before the partitioning.
     pub is_held: bool,
-    /// Partition 0's next lease token when the wait ended. No later lease has a lower one.
+    /// Partition 0's next lease token when it finished the messages from before the partitioning.
+    /// No later lease has a lower token.
     pub token_floor: u64,
 }
 
@@ -133,8 +136,8 @@ impl Naive {
             return;
         };
         let (namespace, name) = parts(&place);
-        // Ignore a refusal: if the outbox is full, the next check tells the other partitions to
-        // start.
+        // Ignore a refusal: if an outbox to another partition is full, the next check tells the
+        // other partitions to start delivering.
         let _ = self.atomically(|own| {
             if own.whole_queue(namespace, name)?.release_finished_cuts() {
                 let definition = own.definition(namespace, name);

@@ -50,7 +50,8 @@ fn sub_definition((name, sub): (&String, &Sub)) -> SubDefinition {
     }
 }
 
-/// The subscriptions of one definition that are missing or different in the other.
+/// The names of the subscriptions in queue definition `one` that are missing or different in
+/// `other`.
 fn differing_subs(one: &Definition, other: &Definition) -> Vec<String> {
     one.subs
         .iter()
@@ -67,7 +68,8 @@ impl Naive {
         self.version() >= quorate_machine::versions::JOINS && partition > Some(0)
     }
 
-    /// The definition of a queue in a partition. A missing queue has no partitions.
+    /// A queue's definition as this partition stores it. For a missing queue, the partition count
+    /// is 0.
     pub fn definition(&self, namespace: &str, name: &str) -> Definition {
         let key_partitions = self
             .space(namespace)
@@ -91,8 +93,8 @@ impl Naive {
         }
     }
 
-    /// Applies an operation that changes a partitioned queue, and sends the new definition. Returns
-    /// `None` for any other operation.
+    /// Applies an operation that changes a partitioned queue, and relays the queue's new definition
+    /// to the other partitions. Returns `None` for any other operation.
     pub(crate) fn redefine(&mut self, op: &Op) -> Option<Outcome> {
         let (namespace, name) = op.defines()?;
         let count = self.queues.get(&path(namespace, name))?.partitioning?.count;
@@ -235,7 +237,8 @@ impl Naive {
         self.send_definition(namespace, self.definition(namespace, name), targets_end)
     }
 
-    /// Rejects features that need a view of the whole queue.
+    /// Rejects partitioning for a queue that uses a feature that needs all its messages in one
+    /// partition.
     fn check_partitionable(&self, namespace: &str, name: &str) -> Result<(), Refusal> {
         let Some(queue) = self.queues.get(&path(namespace, name)) else {
             return Ok(());
@@ -333,7 +336,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Creates or changes this partition's queue.
+    /// Creates or changes this partition's queue to match a definition relayed from partition 0.
     fn adopt_definition(&mut self, place: &str, wanted: Definition) -> Result<(), Refusal> {
         let (namespace, name) = parts(place);
         let main = wanted

@@ -36,11 +36,11 @@ pub struct Partitioning {
     pub origin: u64,
     /// The sequence number of the latest queue definition that this partition has applied.
     pub defined: u64,
-    /// In partition 0: the number of the last definition from before a data loss.
+    /// In partition 0: the sequence number of the queue's last definition from before a data loss.
     pub known: u64,
 }
 
-/// The namespace without its partition.
+/// The namespace's name without any `@partition` suffix.
 pub fn plain(namespace: &str) -> &str {
     match split(namespace).0 {
         "" => "default",
@@ -48,7 +48,7 @@ pub fn plain(namespace: &str) -> &str {
     }
 }
 
-/// The partition that a request runs in.
+/// The partition number in a `name@partition` namespace, or 0 if it has no suffix.
 pub fn partition(namespace: &str) -> u32 {
     split(namespace).1.unwrap_or(0)
 }

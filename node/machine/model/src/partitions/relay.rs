@@ -14,14 +14,15 @@ use crate::hints::Hint;
 use crate::naive::{Naive, invalid};
 use crate::publish::split_messages;
 
-/// How far a partition has received another partition's outbox.
+/// The receiving partition's progress through another partition's outbox, used to skip duplicates.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Marker {
     next: u64,
-    /// The relay numbers of the messages that this partition passed on from the last relay that it
-    /// accepted.
+    /// The sequence numbers of the messages in the last accepted relay that this partition relayed
+    /// on to another one.
     onward: Option<Span>,
-    /// The numbers of the parcels delivered out of order, one list per relay.
+    /// The sequence numbers of the relayed batches that were accepted out of order, one list per
+    /// relay command.
     overtaken: Vec<Vec<u64>>,
 }
 
@@ -112,8 +113,8 @@ impl Naive {
         })
     }
 
-    /// Accepts, out of order, the parcels that start child runs or are addressed to unfinished
-    /// runs. Returns their numbers.
+    /// Accepts, out of order, the relayed batches that start child workflow runs or are addressed
+    /// to unfinished runs. Returns their sequence numbers.
     fn receive_out_of_order(&mut self, command: &Relay, next: u64) -> Vec<u64> {
         let fitting = match self.hint.take() {
             Some(Hint::Overtaken(numbers)) => numbers,
@@ -158,8 +159,9 @@ impl Naive {
         }
     }
 
-    /// Handles a relay to a missing queue. An exchange's copies are discarded, and messages below
-    /// `passed` were already received. The rest waits.
+    /// Handles messages relayed to a queue that does not exist. Those routed by an exchange are
+    /// discarded, and those numbered below `passed` were already received. The rest are refused, to
+    /// be retried.
     fn discard_routed(&mut self, command: &Relay, passed: u64, missing: Refusal) -> Outcome {
         let gone = Vec::from_iter(
             command
@@ -206,7 +208,7 @@ impl Naive {
         }
     }
 
-    /// Receives each parcel whole, or else message by message.
+    /// Stores each relayed batch whole or, if that fails, message by message.
     fn receive_parcels(&mut self, command: &Relay, next: &mut u64) -> Result<(), Refusal> {
         for parcel in &command.parcels {
             let mut rest = split_messages(&parcel.lengths, &parcel.messages);
@@ -253,7 +255,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Applies or stores the contents of a relayed parcel. Returns false if its messages are
+    /// Applies or stores the contents of a relayed batch. Returns false if its messages are
     /// discarded.
     fn store_relayed(
         &mut self,

@@ -1,4 +1,4 @@
-//! Decides the partition of each message, and sends those that belong elsewhere.
+//! Decides the partition of each message, and relays those that belong in another partition.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(crate) const RELAYED: PositionRun = PositionRun {
     duplicate: false,
 };
 
-/// Where the messages of a command go.
+/// How the messages of a command are assigned to partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Placing {
     /// Messages without a partition, key or id stay in this partition.
@@ -30,7 +30,8 @@ pub(crate) enum Placing {
     Local,
     /// Messages without a partition, key or id go to the partitions in round-robin order.
     Rotating,
-    /// Like `Rotating`, for messages that another partition has already accepted.
+    /// Round-robin placement like `Rotating`, for messages that another partition has already
+    /// accepted and relayed here.
     Passing,
     /// The messages were relayed and have reached their partition, so all of them stay here.
     Arrived,
@@ -48,13 +49,13 @@ impl Placing {
     }
 }
 
-/// Where messages come from.
+/// Who publishes the messages that are being assigned to partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
     /// A client, whose request can still be rejected.
     #[default]
     Client,
-    /// An outbox that holds a client's messages.
+    /// An outbox that retries messages which a client published earlier.
     Outbox,
     /// A forward rule or a dead-letter exchange.
     Rule,
@@ -65,7 +66,8 @@ fn decode(bytes: &Bytes) -> Message {
 }
 
 impl Naive {
-    /// Runs `work` with the message source temporarily replaced.
+    /// Runs `work` with `source` recorded as the publisher of its messages, then restores the
+    /// previous source.
     pub(crate) fn with_source<T>(
         &mut self,
         source: Source,
@@ -77,8 +79,8 @@ impl Naive {
         result
     }
 
-    /// Stores the messages that belong in this partition of a queue, and sends the others. Returns
-    /// one position for each.
+    /// Stores the messages that belong in this partition of a queue, and relays the others. Returns
+    /// one position for each message.
     pub(crate) fn place(
         &mut self,
         namespace: &str,
@@ -225,7 +227,8 @@ impl Naive {
         let queue = queues
             .get_mut(&path(namespace, name))
             .expect("the caller has found it");
-        // Backpressure from pending copies never rejects a forwarded message.
+        // A forwarded message is exempt from the backpressure caused by the queue's own waiting
+        // copies.
         let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
         let positions = queue.store_messages(messages, transit, *now_ms, told, effects);
         queue.pressure = pressure.or_else(|| queue.pressure.take());
@@ -259,7 +262,8 @@ impl Naive {
         Ok(vec![RELAYED; messages.len()])
     }
 
-    /// Publishes by subject, along the routes that partition 0 has reported.
+    /// Publishes by subject in another partition, using the subject routes that partition 0 has
+    /// reported.
     pub(crate) fn route_as_reported(
         &mut self,
         command: &Transact,

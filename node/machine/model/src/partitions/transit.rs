@@ -14,9 +14,9 @@ use crate::naive::Naive;
 /// Identifies an outbox to another partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Way {
-    /// The namespace, without a partition.
+    /// The namespace's name, without an `@partition` suffix.
     pub namespace: String,
-    /// The partition that has the outbox.
+    /// The sending partition, which stores the outbox.
     pub source: u32,
     /// The destination partition. Each definition names its own targets instead.
     pub target: u32,
