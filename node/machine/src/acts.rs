@@ -12,7 +12,8 @@ use crate::tables::key;
 use crate::tables::row::{self, Ids};
 use crate::tx::Tx;
 
-/// The kind of event, its namespace (empty for the cluster) and its subject.
+/// What the audit log records: the kind of action, its namespace (empty for the whole cluster) and
+/// the name of the affected object.
 pub type AuditEvent<'a> = (Act, &'a str, String);
 
 fn or_default(name: &str) -> &str {

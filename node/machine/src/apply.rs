@@ -27,19 +27,20 @@ pub struct Applied {
     pub replies: Vec<Outcome>,
     /// The side effects for the leader to perform, in order.
     pub effects: Vec<Effect>,
-    /// The ids of the queues that the entry may have changed, including their subscriptions.
+    /// The ids of the queues whose state or subscriptions this Raft entry may have changed.
     pub queues: Vec<u64>,
     /// The time at which a tick next has work to do, in milliseconds of replicated time. It is in
     /// the past if work is already due.
     pub next_deadline_ms: Option<u64>,
-    /// The active version, if the entry had a `RaiseVersion` command.
+    /// The cluster's active format version, if the entry had a `RaiseVersion` command.
     pub version: Option<u32>,
     /// The background work that the entry performed, in order.
     pub steps: Vec<Step>,
-    /// The steps of background work that were rolled back, each with the index of its command. They
-    /// are reported because the command's refusal can depend on them.
+    /// Background work that was rolled back because its command was refused, each with that
+    /// command's index. It is reported because the refusal can depend on it.
     pub undone: Vec<(usize, Step)>,
-    /// The number of rows read and written. A long row counts as several.
+    /// The entry's cost: the number of stored rows that it read and wrote. A long row counts as
+    /// several.
     pub rows: u64,
 }
 
@@ -54,7 +55,8 @@ impl Applied {
     }
 }
 
-/// Calls [`apply_as`] with this build's versions, [`Versions::OWN`].
+/// Applies one Raft entry to the store. Calls [`apply_as`] with the format versions that this build
+/// supports, [`Versions::OWN`].
 pub fn apply<S: Store>(store: &mut S, entry: &Bytes) -> Result<Applied, ApplyError> {
     apply_as(Versions::OWN, store, entry)
 }
@@ -99,8 +101,9 @@ fn apply_entry<S: Store>(
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
     tx.version = batch.format_version;
     tx.deferred = Deferred::of(entry);
-    // Skip background work during a shard split. The target has only some of its rows while it
-    // imports, and the source's `EndSplit` must see exactly the state that was copied.
+    // Skip background work during a shard split. The target shard has only some of the rows while
+    // it imports them, and in the source shard `EndSplit` must see exactly the state that was
+    // copied.
     let is_release = matches!(
         batch.commands[..],
         [Command {
@@ -158,8 +161,8 @@ fn apply_entry<S: Store>(
     })
 }
 
-/// Performs the writes that the entry's commands have deferred, then the background work that those
-/// commands caused.
+/// Performs the writes that the Raft entry's commands have buffered, then the background work that
+/// those commands caused.
 fn finish_commands<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     deferred::write(tx)?;
     ops::forward(tx)?;
@@ -198,7 +201,8 @@ fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<
     }
 }
 
-/// The result of an unreadable entry if the simulator has planted [`Bug::UnreadableSkipped`].
+/// The result of skipping an unreadable Raft entry. Used only when the simulator injects the
+/// deliberate bug [`Bug::UnreadableSkipped`].
 fn skipped_entry(store: &impl Read) -> Result<Applied, StoreError> {
     let next_deadline_ms = time::next_deadline_ms(store)?;
     let replies = Vec::new();

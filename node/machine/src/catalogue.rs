@@ -1,5 +1,5 @@
-//! The whole catalogue at one revision, and the commands that bring a shard's copy up to that
-//! revision.
+//! The catalogue (cluster metadata: nodes, shards, users and namespace placement) at one revision,
+//! and the commands that bring a shard's copy of it up to that revision.
 
 use prost::Message as _;
 
@@ -18,13 +18,15 @@ pub struct Catalogue {
     /// Nodes and shards.
     #[prost(message, required, tag = "2")]
     pub layout: Layout,
-    /// Sorted by name.
+    /// All users, sorted by name.
     #[prost(message, repeated, tag = "3")]
     pub users: Vec<UserCopy>,
-    /// The users who inherited deleted users' topology, sorted by the deleted user's id.
+    /// For each deleted user, the user who inherited their exchanges and bindings. Sorted by the
+    /// deleted user's id.
     #[prost(message, repeated, tag = "4")]
     pub heirs: Vec<HeirCopy>,
-    /// Sorted by name. Namespaces that are not listed are in shard 0.
+    /// The shards that store each namespace, sorted by namespace name. Namespaces that are not
+    /// listed are in shard 0.
     #[prost(message, repeated, tag = "5")]
     pub placements: Vec<Placement>,
 }
@@ -32,10 +34,10 @@ pub struct Catalogue {
 /// How up to date a shard's copy of the catalogue is. Stored as a row of the state.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Progress {
-    /// The newest revision that was applied at least in part.
+    /// The newest catalogue revision that this shard has applied at least in part.
     #[prost(uint64, tag = "1")]
     pub begun: u64,
-    /// The newest revision that was applied completely.
+    /// The newest catalogue revision that this shard has applied completely.
     #[prost(uint64, tag = "2")]
     pub complete: u64,
     /// The number of [`SyncCatalogue`] commands that were applied.
@@ -44,8 +46,8 @@ pub struct Progress {
     /// The shard that this state belongs to.
     #[prost(uint32, tag = "4")]
     pub shard: u32,
-    /// Set if shard 0 may have lost changes that the other shards' copies have. Shard 0 then
-    /// refuses catalogue changes until the next `PutLayout`.
+    /// Set if shard 0, which owns the catalogue, may have lost changes that other shards' copies
+    /// still have. It then refuses catalogue changes until the next `PutLayout`.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,
 }
@@ -72,7 +74,7 @@ impl Catalogue {
             .map(|at| &self.users[at])
     }
 
-    /// The placement of a namespace, unless it is in shard 0.
+    /// Looks up which data shards store a namespace. `None` for a namespace in shard 0.
     pub fn placement(&self, name: &str) -> Option<&Placement> {
         let at = self
             .placements
@@ -89,8 +91,8 @@ impl Catalogue {
             .unwrap_or(0)
     }
 
-    /// The commands that turn `copy` into this catalogue. `steps` is [`Progress::steps`] of the
-    /// copy.
+    /// The commands that update a shard's outdated `copy` to this catalogue. `steps` is the number
+    /// of sync commands that the copy has applied so far ([`Progress::steps`]).
     pub fn sync(&self, copy: &Self, shard: u32, steps: u64) -> Vec<SyncCatalogue> {
         let step = |step| SyncCatalogue {
             shard,
@@ -125,8 +127,9 @@ impl Catalogue {
         all
     }
 
-    /// The records in which `copy` differs from this catalogue. Records that name a deleted user's
-    /// heir come first, so that no exchange or binding lacks an owner between two sync steps.
+    /// The records in which a shard's `copy` differs from this catalogue. Those that hand a deleted
+    /// user's exchanges and bindings to another user come first, so that none lacks an owner
+    /// between two sync commands.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {
             copy.heirs

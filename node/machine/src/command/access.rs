@@ -5,15 +5,15 @@ use super::{Permission, Publish, Transact};
 /// The permission that a user needs to propose an operation.
 #[derive(Clone, Copy, Debug)]
 pub enum Access<'a> {
-    /// This permission on the named queue.
+    /// The user needs this permission on the named queue.
     Queue(Permission, &'a str),
-    /// Any permission on the named queue.
+    /// The user needs any permission on the named queue.
     AnyOn(&'a str),
-    /// This permission on anything in the namespace.
+    /// The user needs this permission on at least one resource in the namespace.
     Namespace(Permission),
     /// Permission to publish to the queue, or to each subject of the messages.
     Messages(&'a Publish),
-    /// The permissions for every part of the transaction.
+    /// The user needs the permissions for every part of the transaction.
     Transaction(&'a Transact),
     /// The caller must be the named user or a cluster administrator.
     User(&'a str),

@@ -15,7 +15,7 @@ pub struct Actor {
 /// version.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RecordAudit {
-    /// What was done.
+    /// The audited action, as an `Act` value.
     #[prost(enumeration = "Act", tag = "1")]
     pub act: i32,
     /// The name of the affected object.
@@ -35,7 +35,7 @@ pub struct Recorded {
     /// Who requested the operation.
     #[prost(message, required, tag = "2")]
     pub by: Actor,
-    /// What was done.
+    /// The audited action, as an `Act` value.
     #[prost(enumeration = "Act", tag = "3")]
     pub act: i32,
     /// The affected namespace; empty if the operation concerns the whole cluster.
@@ -53,7 +53,7 @@ pub struct Recorded {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Act {
-    /// Unknown to this version.
+    /// An action that this build does not know.
     Unspecified = 0,
     /// A queue was created.
     CreateQueue = 1,
@@ -71,7 +71,7 @@ pub enum Act {
     PauseSubscription = 7,
     /// A subscription was resumed.
     ResumeSubscription = 8,
-    /// A subscription was moved to another position.
+    /// A subscription was moved to another position in its queue (a seek).
     SeekSubscription = 9,
     /// A subscription was deleted.
     DeleteSubscription = 10,
@@ -97,13 +97,13 @@ pub enum Act {
     RemoveMember = 20,
     /// The active version was raised.
     RaiseVersion = 21,
-    /// A member continued alone after the majority was lost.
+    /// One member recovered the cluster on its own, after a majority of the members was lost.
     RecoverCluster = 22,
     /// A backup was started.
     BackUpCluster = 23,
     /// This cluster was restored from a backup.
     RestoreCluster = 24,
-    /// A schedule was created. All three schedule events need version 2.
+    /// A schedule was created. This and the other two schedule actions need format version 2.
     CreateSchedule = 25,
     /// A schedule was replaced.
     UpdateSchedule = 26,
@@ -117,9 +117,11 @@ pub enum Act {
     CreateBinding = 30,
     /// A binding was removed.
     DeleteBinding = 31,
-    /// A replica was told to move to another node. This event and the next two need version 6.
+    /// A shard's replica was told to move to another node. Since version 6, like the next two
+    /// actions.
     MoveShard = 32,
-    /// Balancing was paused or resumed, or a node's removal was cancelled.
+    /// The balancing of replicas among nodes was paused or resumed, or a node's removal was
+    /// cancelled.
     ChangeBalancing = 33,
     /// A shard without surviving replicas was recreated.
     RefoundShard = 34,
@@ -129,7 +131,8 @@ pub enum Act {
     CancelRun = 36,
     /// A workflow run was resumed. Since version 7.
     ResumeRun = 37,
-    /// A version was added to a schema subject. This event and the next two need version 7.
+    /// A version was added to a subject in the schema registry. Since version 7, like the next two
+    /// actions.
     RegisterSchema = 38,
     /// A schema subject or version was deleted.
     DeleteSchema = 39,

@@ -19,11 +19,12 @@ use crate::versions::Unreadable;
 const PLACES_TAG: u32 = 4;
 const BYTES_TAG: u32 = 5;
 
-/// The grouped messages of an entry, encoded after the fields of [`Batch`]. Since version 3.
+/// The message bytes of a Raft entry's publishes, grouped by queue and encoded after the fields of
+/// [`Batch`]. Since version 3.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Bodies {
-    /// For each publish of the entry, in order, where its messages are: their offset in `bytes`
-    /// plus 1, or 0 if they are in the command. Empty if all are 0.
+    /// Where the messages of each publish in the Raft entry are: their offset in `bytes` plus 1, or
+    /// 0 if they stayed in their command. Empty if all stayed.
     #[prost(uint32, repeated, tag = "4")]
     places: Vec<u32>,
     #[prost(bytes = "bytes", tag = "5")]
@@ -76,8 +77,8 @@ impl Op {
     }
 }
 
-/// The message batches that have an element in `Bodies::places`. Appends to log queues are
-/// excluded, since they never share a chunk.
+/// The published batches that may be grouped by queue, in the order of `Bodies::places`. Appends to
+/// log queues are excluded, since they never share a stored chunk with another batch.
 fn groupable_batches<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
     ops.filter(|op| !matches!(op, Op::Append(_)))
         .flat_map(Op::batches)
@@ -89,9 +90,9 @@ impl Part<'_> {
         self.lengths.iter().copied().map(u64::from).sum()
     }
 
-    /// Whether these messages may be moved out of their command to share a chunk. Messages that do
-    /// not match their lengths stay in the command, which is then rejected. Compressed messages
-    /// stay too, because they get their own chunk.
+    /// Whether these messages may be moved out of their command, to be stored together with other
+    /// publishes to the queue. Malformed batches stay in the command, which is then rejected.
+    /// Compressed ones stay because they are stored separately.
     fn can_share_chunk(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
             && self.len() == self.messages.len() as u64
@@ -99,8 +100,8 @@ impl Part<'_> {
     }
 }
 
-/// [`Bodies`] before its parts are concatenated. Keeping them separate means that they are copied
-/// only once, into the entry.
+/// A Raft entry's message bytes grouped by queue: [`Bodies`] before its parts are concatenated.
+/// Keeping the parts separate means that they are copied only once, into the entry.
 #[derive(Default)]
 pub(super) struct GroupedBodies {
     places: Vec<u32>,
@@ -109,8 +110,8 @@ pub(super) struct GroupedBodies {
 }
 
 impl GroupedBodies {
-    /// Moves the messages that can share a chunk out of their commands. Offsets fit in a `u32`,
-    /// since an entry is far below 4 GiB.
+    /// Moves message bytes out of their commands and groups them by queue, where they can be stored
+    /// together. Offsets fit in a `u32`, since a Raft entry is far below 4 GiB.
     pub(super) fn extract<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
         let mut parts = groupable_batches(ops);
         let mut places = vec![0; parts.len()];

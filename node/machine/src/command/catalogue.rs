@@ -16,13 +16,13 @@ pub struct Layout {
     /// The cluster id of shard 0.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster_id: Bytes,
-    /// The format version that every shard is to activate.
+    /// The format version that every shard should make its active version.
     #[prost(uint32, tag = "3")]
     pub version: u32,
-    /// Sorted by name.
+    /// The cluster's nodes, sorted by name.
     #[prost(message, repeated, tag = "4")]
     pub nodes: Vec<NodeEntry>,
-    /// Sorted by id.
+    /// The data shards, sorted by id.
     #[prost(message, repeated, tag = "5")]
     pub shards: Vec<ShardEntry>,
     /// The highest shard id so far. Ids are not reused.
@@ -32,12 +32,13 @@ pub struct Layout {
     /// replaced.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// The number at which shard 0 resumed issuing positions, tokens and ids after its last
-    /// recovery or restore. Since version 7.
+    /// After its last recovery or restore, shard 0 issues positions, lease tokens and ids from this
+    /// number on, so that it repeats no lost one. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
-    /// The number of voters that the replica planner maintains in shard 0; 0 if it does not manage
-    /// that shard. A new cluster stores this before the layout has a revision. Since version 7.
+    /// The number of Raft voters that automatic replica placement maintains in shard 0, or 0 if it
+    /// does not manage that shard. A new cluster stores this before its first layout revision.
+    /// Since version 7.
     #[prost(uint32, tag = "9")]
     pub voters: u32,
     /// The latest shard split, which moves namespaces to a new shard. Since version 7.
@@ -48,22 +49,22 @@ pub struct Layout {
 /// A node of the cluster.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NodeEntry {
-    /// Its name.
+    /// The node's name.
     #[prost(string, tag = "1")]
     pub name: String,
     /// The node id, assigned by shard 0.
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    /// The id of its data directory.
+    /// The id of the node's data directory.
     #[prost(bytes = "bytes", tag = "3")]
     pub incarnation: Bytes,
-    /// `host:port` for other nodes.
+    /// The `host:port` at which other nodes reach this node.
     #[prost(string, tag = "4")]
     pub peer_addr: String,
-    /// `host:port` for clients.
+    /// The `host:port` at which clients reach this node.
     #[prost(string, tag = "5")]
     pub client_addr: String,
-    /// Its failure domain; empty if it has none.
+    /// The node's failure domain, such as a rack. Empty if it has none.
     #[prost(string, tag = "6")]
     pub zone: String,
     /// Whether this is a data node, which has no replica of shard 0.
@@ -72,13 +73,13 @@ pub struct NodeEntry {
     /// Whether the node's replicas are being moved to other nodes, so that it can be removed.
     #[prost(bool, tag = "8")]
     pub is_leaving: bool,
-    /// The oldest format version that it reads.
+    /// The oldest format version that the node can read.
     #[prost(uint32, tag = "9")]
     pub reads_from: u32,
-    /// The newest format version that it reads.
+    /// The newest format version that the node can read.
     #[prost(uint32, tag = "10")]
     pub reads_to: u32,
-    /// The newest format version that it writes.
+    /// The newest format version that the node can write.
     #[prost(uint32, tag = "11")]
     pub writes: u32,
     /// Whether the node is switching roles: from data node to member of shard 0, or the reverse.
@@ -104,17 +105,18 @@ pub struct ShardEntry {
     /// step to match this list.
     #[prost(string, repeated, tag = "4")]
     pub nodes: Vec<String>,
-    /// The node that loses its replica in the move under way, if any.
+    /// While one of the shard's replicas is being moved: the node that it leaves. Otherwise empty.
     #[prost(string, tag = "5")]
     pub from: String,
-    /// The node that gains a replica in the move under way, if any.
+    /// While one of the shard's replicas is being moved: the node that receives it. Otherwise
+    /// empty.
     #[prost(string, tag = "6")]
     pub to: String,
     /// Whether the shard once lost all its replicas and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
-    /// The number at which the shard resumed issuing positions, tokens and ids after its last
-    /// recovery. A replica whose history has a lower value missed that recovery. Since version 7.
+    /// After its last recovery, the shard issues positions, lease tokens and ids from this number
+    /// on. A replica with a lower value has missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
     /// For a shard that a split has created: how many `Import` commands a replica must have applied
@@ -125,35 +127,38 @@ pub struct ShardEntry {
     /// them. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_pinned: bool,
-    /// The node that an operator has chosen as its leader, if any. Since version 7.
+    /// The node that an operator has chosen as the shard's leader. Empty if none. Since version 7.
     #[prost(string, tag = "11")]
     pub pinned_leader: String,
 }
 
-/// A namespace that is stored in a data shard.
+/// The catalogue's record of a namespace that is stored in data shards: where it is, and its
+/// quotas.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Placement {
-    /// The namespace.
+    /// The namespace's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Grows with every change.
+    /// Grows with every change of this placement.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// Its quotas.
+    /// The namespace's quotas.
     #[prost(message, required, tag = "3")]
     pub quotas: Quotas,
-    /// The shard of each partition. Empty in [`SyncCatalogue`] if the namespace no longer exists.
+    /// The id of the shard that stores each of the namespace's partitions. In [`SyncCatalogue`], an
+    /// empty list means that the namespace was deleted.
     #[prost(uint32, repeated, tag = "4")]
     pub shards: Vec<u32>,
     /// Whether the namespace is being deleted. Its shard deletes it only if it is empty.
     /// [`ClosePlacement`] records the result.
     #[prost(bool, tag = "5")]
     pub is_closing: bool,
-    /// The last position, lease token and KV version used by an earlier namespace of this name.
+    /// The last position, lease token and KV version used by a deleted namespace of the same name.
+    /// This one continues above them.
     #[prost(message, required, tag = "6")]
     pub floor: Floor,
-    /// Whether a split has moved the namespace, so that its rows in other shards are outdated.
-    /// Since version 7.
+    /// Whether a shard split has moved the namespace, so that any data it left in other shards is
+    /// outdated. Since version 7.
     #[prost(bool, tag = "7")]
     pub was_split: bool,
 }
@@ -162,27 +167,27 @@ pub struct Placement {
 /// the same name continues above them, so that none is reused.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Floor {
-    /// The last position that was used.
+    /// The last message position that the deleted namespace used.
     #[prost(uint64, tag = "1")]
     pub position: u64,
-    /// The last lease token.
+    /// The last lease token that the deleted namespace used.
     #[prost(uint64, tag = "2")]
     pub token: u64,
-    /// The last version in the key-value store.
+    /// The last KV key version that the deleted namespace used.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }
 
-/// A user, as shard 0 stores it.
+/// A user, as copied from shard 0 to the other shards.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UserCopy {
-    /// Its name.
+    /// The user's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its id.
+    /// The user's id.
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    /// Its revision.
+    /// The user's revision, which grows with every change.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
     /// The user's record. Absent in [`SyncCatalogue`] if the user was deleted.
@@ -193,7 +198,7 @@ pub struct UserCopy {
 /// Records which user inherited a deleted user's topology (exchanges and bindings).
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HeirCopy {
-    /// The deleted user.
+    /// The id of the deleted user.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The id of the user who performed the deletion, and so inherits the exchanges and bindings.
@@ -204,7 +209,8 @@ pub struct HeirCopy {
     pub grants: Vec<Grant>,
 }
 
-/// Replaces the layout of shard 0. The first such command creates the catalogue.
+/// Replaces the layout (the cluster's nodes and data shards) in the catalogue in shard 0. The first
+/// such command creates the catalogue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PutLayout {
     /// The new layout. The command is refused unless this has the same revision as the current
@@ -216,10 +222,10 @@ pub struct PutLayout {
 /// Creates a namespace in a data shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PlaceNamespace {
-    /// Its name.
+    /// The namespace's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its quotas.
+    /// The namespace's quotas.
     #[prost(message, required, tag = "2")]
     pub quotas: Quotas,
     /// The shard that will store the namespace. It must be active.
@@ -230,10 +236,10 @@ pub struct PlaceNamespace {
 /// Completes or abandons the deletion of a namespace in a data shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ClosePlacement {
-    /// The namespace.
+    /// The namespace's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The revision of the placement that began the deletion.
+    /// The revision that the namespace's `Placement` had when it was marked for deletion.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
     /// The last position, lease token and KV version that the namespace used. Absent if the
@@ -242,39 +248,43 @@ pub struct ClosePlacement {
     pub ended_at: Option<Floor>,
 }
 
-/// One step that brings a copy of the catalogue closer to a newer revision.
+/// Brings a shard's copy of the catalogue (cluster metadata) closer to a newer revision. A large
+/// update takes several of these commands, called steps.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SyncCatalogue {
-    /// The shard that applies this step. Shard 0 accepts the command only during recovery.
+    /// The shard whose copy of the catalogue is updated. Shard 0 accepts the command only while it
+    /// recovers from a data loss.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// The target revision. Refused if the copy has already started syncing to a newer revision.
+    /// The catalogue revision to update to. Refused if the shard has already started syncing to a
+    /// newer one.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// The number of steps that the copy has applied. Any other value is refused, since the changes
-    /// were computed for the copy's state after exactly that many steps.
+    /// How many `SyncCatalogue` commands the shard has applied so far. Any other value is refused,
+    /// since these changes were computed for exactly that state.
     #[prost(uint64, tag = "3")]
     pub step: u64,
-    /// The users that are out of date in the copy.
+    /// The users that are out of date in the shard's copy of the catalogue.
     #[prost(message, repeated, tag = "4")]
     pub users: Vec<UserCopy>,
-    /// The heir records that are out of date in the copy.
+    /// The records of who inherited from deleted users that are out of date in the shard's copy of
+    /// the catalogue.
     #[prost(message, repeated, tag = "5")]
     pub heirs: Vec<HeirCopy>,
-    /// The placements that are out of date in the copy.
+    /// The namespace placements that are out of date in the shard's copy of the catalogue.
     #[prost(message, repeated, tag = "6")]
     pub placements: Vec<Placement>,
-    /// The new layout. Present only in the last step, which completes the copy.
+    /// The cluster's new list of nodes and shards. Present only in the last command of an update.
     #[prost(message, optional, tag = "7")]
     pub layout: Option<Layout>,
-    /// See [`Layout::numbers_from`]. New namespaces and sessions start their numbering here,
-    /// because they may also have existed in the lost history.
+    /// After a data loss in shard 0, new namespaces and sessions start numbering here, because the
+    /// lost history may have used lower numbers. See [`Layout::numbers_from`].
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
 }
 
 impl SyncCatalogue {
-    /// The number of records that this step changes.
+    /// The number of catalogue records that this command changes.
     pub fn records(&self) -> usize {
         self.users.len() + self.heirs.len() + self.placements.len()
     }
@@ -301,7 +311,7 @@ impl Layout {
         self.shards.iter().find(|shard| shard.id == id)
     }
 
-    /// Like [`Self::shard`], but mutable.
+    /// The data shard with that id, for modification.
     pub fn shard_mut(&mut self, id: u32) -> Option<&mut ShardEntry> {
         self.shards.iter_mut().find(|shard| shard.id == id)
     }
@@ -319,7 +329,7 @@ impl Layout {
 }
 
 impl ShardEntry {
-    /// Whether the node should hold a replica.
+    /// Whether the node should hold a replica of this shard.
     pub fn wants(&self, node: &str) -> bool {
         self.nodes.iter().any(|name| name == node)
     }

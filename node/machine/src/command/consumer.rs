@@ -20,16 +20,18 @@ pub struct Attach {
     /// How many unsettled messages the consumer may hold.
     #[prost(uint32, tag = "5")]
     pub credit: u32,
-    /// How long the session outlives its stream, in milliseconds.
+    /// How long the session is kept after the consumer disconnects, in milliseconds.
     #[prost(uint64, tag = "6")]
     pub session_timeout_ms: u64,
-    /// A label for display.
+    /// The consumer's name, for display only.
     #[prost(string, tag = "7")]
     pub name: String,
-    /// Deliveries pause while the consumer holds this many bytes. 0 means the default.
+    /// Deliveries pause while the consumer holds this many bytes of unsettled messages. 0 means the
+    /// default.
     #[prost(uint64, tag = "8")]
     pub credit_bytes: u64,
-    /// A [`Role`](super::Role). Since version 5.
+    /// A [`Role`](super::Role): whether the consumer is shared, exclusive or passive. Since version
+    /// 5.
     #[prost(enumeration = "super::Role", tag = "9")]
     pub role: i32,
     /// The consumer's priority. It gets messages only while no consumer of a higher priority has
@@ -40,8 +42,8 @@ pub struct Attach {
     /// version 6.
     #[prost(bool, tag = "11")]
     pub discards: bool,
-    /// If set, the consumer's credit drops to 0 if this log entry leases any messages to it. Since
-    /// version 6.
+    /// Makes the attach a single poll: if the same Raft entry leases any messages to the consumer,
+    /// its credit drops to 0. Since version 6.
     #[prost(bool, tag = "12")]
     pub once: bool,
     /// Whether the consumer executes workflow runs. Must be set if, and only if, the queue is a
@@ -50,24 +52,26 @@ pub struct Attach {
     pub executes_runs: bool,
 }
 
-/// Replaces a consumer's credit.
+/// Sets a consumer's credit: how many unsettled messages it may hold.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Credit {
     /// The consumer session, as returned in [`crate::reply::Attached`].
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// The session's current generation. Any other value is refused.
+    /// The session's generation, which grows with every attach. A stale value is refused.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// How many unsettled messages the consumer may hold from now on.
     #[prost(uint32, tag = "3")]
     pub credit: u32,
-    /// An [`Away`], which applies until the session is attached again.
+    /// An [`Away`]: whether the consumer is disconnected. It applies until the session is attached
+    /// again.
     #[prost(enumeration = "Away", tag = "4")]
     pub away: i32,
 }
 
-/// Whether a consumer has lost its stream, which decides how the expiry of its leases is counted.
+/// Whether a consumer is disconnected, which decides whether an expired lease counts against its
+/// message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Away {
@@ -86,8 +90,8 @@ pub struct Detach {
     /// The consumer session.
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// The session's current generation. Any other value is refused, so a session that was resumed
-    /// in the meantime is not ended.
+    /// The session's generation, which grows with every attach. A stale value is refused, so a
+    /// session that was resumed in the meantime is not ended.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// Set if the consumer did not detach itself, but disconnected and did not return in time.
@@ -119,13 +123,14 @@ pub struct SettleRange {
     /// The number of messages.
     #[prost(uint32, tag = "2")]
     pub count: u32,
-    /// Token of the first message.
+    /// The lease token of the first message.
     #[prost(uint64, tag = "3")]
     pub first_token: u64,
-    /// An [`Outcome`].
+    /// An [`Outcome`]: acknowledge, retry, release, extend or park.
     #[prost(enumeration = "Outcome", tag = "4")]
     pub outcome: i32,
-    /// A duration in milliseconds, whose meaning depends on the [`Outcome`].
+    /// In milliseconds: the delay of a retry or release, or the new lease time of an extension. See
+    /// [`Outcome`].
     #[prost(uint64, tag = "5")]
     pub delay_ms: u64,
     /// For [`Outcome::Retry`] and [`Outcome::Park`]: the number of the failure reason in
@@ -135,8 +140,8 @@ pub struct SettleRange {
 }
 
 impl SettleRange {
-    /// The `reason` value for a reason that was too long to include. The range is then refused, but
-    /// the rest of the command is applied.
+    /// Stands in `reason` for a failure reason that was too long to include. That range of messages
+    /// is then refused, but the rest of the command is applied.
     pub const REASON_TOO_LONG: u32 = u32::MAX;
 }
 

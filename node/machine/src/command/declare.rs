@@ -1,4 +1,4 @@
-//! Generates the operation enum, the command message and the dispatch from the rows of `table.rs`.
+//! Generates `Op`, `Command` and the dispatch of operations from their declarations in `table.rs`.
 
 macro_rules! operations {
     (
@@ -16,7 +16,7 @@ macro_rules! operations {
             }
         )*
     ) => {
-        /// One change of the state.
+        /// One operation in a Raft entry, with the user who requested it.
         #[derive(Clone, PartialEq, prost::Message)]
         pub struct Command {
             /// The operation. A batch with an unknown operation cannot be read.
@@ -42,7 +42,7 @@ macro_rules! operations {
 
         #[allow(unused_variables, reason = "not every row uses the message")]
         impl Op {
-            /// The tag and name of every operation.
+            /// The protobuf tag and name of every operation.
             pub const ALL: &[(u32, &str)] = &[$(($tag, stringify!($name))),*];
 
             /// The operation's name, as in [`Self::ALL`].

@@ -19,24 +19,25 @@ pub struct Forward {
     pub dropped: String,
 }
 
-/// Why a message is forwarded. Within one entry and subscription, copies are made in this order.
+/// Why a message is forwarded to a dead-letter queue. Within one Raft entry and subscription, the
+/// copies are made in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum ForwardOn {
-    /// Unknown to this version.
+    /// A reason that this build does not know.
     Unspecified = 0,
-    /// See [`Forward::exhausted`].
+    /// The message exceeded the limit on failures or consumer deaths. See [`Forward::exhausted`].
     Exhausted = 1,
-    /// See [`Forward::parked`].
+    /// A consumer parked the message. See [`Forward::parked`].
     Parked = 2,
-    /// See [`Forward::expired`].
+    /// The message's time to live expired. See [`Forward::expired`].
     Expired = 3,
-    /// See [`Forward::dropped`].
+    /// A queue limit or retention removed the message. See [`Forward::dropped`].
     Dropped = 4,
 }
 
 impl ForwardOn {
-    /// The value used in the header of a forwarded copy.
+    /// The name of this reason in the header of a dead-lettered message.
     pub fn as_word(self) -> &'static str {
         match self {
             Self::Unspecified => "",

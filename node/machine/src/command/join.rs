@@ -7,10 +7,10 @@ use bytes::Bytes;
 /// of a transaction, and is also called a step.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Join {
-    /// The KV key of the join's record: `fan-in/NAME` or `event/NAME`.
+    /// The KV key that stores the state of the fan-in or event: `fan-in/NAME` or `event/NAME`.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// A [`JoinKind`].
+    /// A [`JoinKind`]: a finished child, a fan-in's timeout, a wait for an event, or a signal.
     #[prost(enumeration = "JoinKind", tag = "2")]
     pub kind: i32,
     /// For a fan-in's child: the child's index, from 0.
@@ -19,37 +19,37 @@ pub struct Join {
     /// For a fan-in: the number of children.
     #[prost(uint32, tag = "4")]
     pub of: u32,
-    /// The timeout of a wait or a fan-in. It starts when the partition that stores the join's state
-    /// applies this `Join`.
+    /// The timeout of a fan-in or of a wait for an event, counted from when this `Join` is applied
+    /// in the partition that stores their state.
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
     /// The queue that `message` is published to. Empty for a signal.
     #[prost(string, tag = "6")]
     pub queue: String,
-    /// The encoded message to publish when the join completes or times out.
+    /// The encoded message to publish when the fan-in or event completes or times out.
     #[prost(bytes = "bytes", tag = "7")]
     pub message: Bytes,
     /// For a signal: the event's payload, as JSON.
     #[prost(string, tag = "8")]
     pub event: String,
-    /// The partition that stores the join's state. This is 0, unless the leader found state that an
-    /// older client wrote in another partition.
+    /// The partition that stores the state of the fan-in or event. This is 0, unless the leader
+    /// found state that an older client wrote in another partition.
     #[prost(uint32, tag = "9")]
     pub home: u32,
-    /// If set, this `Join` cancels the message that waits for the event in `queue`, or deletes the
-    /// join's state if `queue` is empty. Used only between partitions.
+    /// If set, this `Join` cancels a wait for the event whose message would go to `queue`. If
+    /// `queue` is empty, it deletes the state of the fan-in or event. Used only between partitions.
     #[prost(bool, tag = "10")]
     pub removes: bool,
-    /// With `removes`: keeps the join's state if the join is still incomplete. See
+    /// With `removes`: an incomplete fan-in or event is kept instead of being deleted. See
     /// [`Join::is_continued`].
     #[prost(bool, tag = "11")]
     pub keeps_open: bool,
 }
 
 impl Join {
-    /// Whether a transaction's first `Join` with this key is a finished child or a signal. If so,
-    /// deleting the key in that transaction keeps the state of an incomplete join. Key writes are
-    /// applied first, so the `Join` would otherwise find that state gone.
+    /// Whether the first `Join` in `all` with this KV key reports a finished child or a signal. If
+    /// so, a transaction that also deletes the key must keep an incomplete fan-in or event: key
+    /// writes are applied first, so the `Join` would find its state gone.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)
@@ -63,11 +63,11 @@ impl Join {
 pub enum JoinKind {
     /// Marks a child of a fan-in as done. The last child to finish publishes its message.
     Child = 0,
-    /// Sets a fan-in's timeout. If the fan-in is still incomplete by then, it ends and this step's
-    /// message is published.
+    /// Sets a fan-in's timeout. If the fan-in is still incomplete by then, it ends and
+    /// `Join::message` is published.
     Timeout = 1,
-    /// Waits for an event. The step's message is published when the event is signalled or the
-    /// timeout passes.
+    /// Waits for an event. `Join::message` is published when the event is signalled or the timeout
+    /// passes.
     Wait = 2,
     /// Signals an event.
     Signal = 3,

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::Retain;
 use crate::limits::TTL_MS_MAX;
 
-/// The retention count of a log that keeps everything. JSON can represent it exactly.
+/// The message count limit that stands for unlimited retention in a log queue. JSON can represent
+/// it exactly.
 pub const UNLIMITED_COUNT: u64 = (1 << 53) - 1;
 
 /// Kafka's default limits on the age and size of a log segment.
@@ -36,7 +37,7 @@ pub struct LogSettings {
 /// When compaction deletes messages.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Compaction {
-    /// A message replaces the earlier ones of its key once it is this old.
+    /// Compaction deletes the earlier messages of a key once a newer one is this old.
     #[prost(uint64, tag = "1")]
     pub lag_ms: u64,
     /// A tombstone is deleted this long after it has replaced the earlier messages of its key.
@@ -44,13 +45,13 @@ pub struct Compaction {
     pub tombstone_ms: u64,
 }
 
-/// One entry of [`LogSettings::configs`].
+/// One Kafka topic setting in [`LogSettings::configs`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LogConfig {
     /// The setting's Kafka name, such as `cleanup.policy`.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its value.
+    /// The setting's value.
     #[prost(string, tag = "2")]
     pub value: String,
 }
@@ -73,8 +74,9 @@ impl LogSettings {
         (age_ms, number("segment.bytes", SEGMENT_BYTES))
     }
 
-    /// The equivalent retention settings. A log must keep its messages even without a subscription,
-    /// so the result always sets a limit. Any subscriptions of the log still get every message.
+    /// Converts a log's settings to a queue's retention policy. The result always sets a limit,
+    /// since a queue without one keeps no messages that no subscription needs. Subscriptions of the
+    /// log still get every message.
     pub(crate) fn retain(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX {
             0
@@ -108,7 +110,7 @@ pub struct CreateLog {
     /// The number of partitions: at least 1, and at most as many as the namespace has.
     #[prost(uint32, tag = "3")]
     pub partitions: u32,
-    /// Its settings.
+    /// The log queue's settings.
     #[prost(message, required, tag = "4")]
     pub settings: LogSettings,
 }
@@ -140,10 +142,11 @@ pub struct Append {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub queue: String,
-    /// As in [`super::Publish`].
+    /// The encoded length of each message in `messages`, as in [`super::Publish`].
     #[prost(uint32, repeated, tag = "3")]
     pub lengths: Vec<u32>,
-    /// As in [`super::Publish`], with the fields of [`crate::message::RecordFields`].
+    /// The encoded messages, back to back as in [`super::Publish`]. Each also has the Kafka fields
+    /// of [`crate::message::RecordFields`].
     #[prost(bytes = "bytes", tag = "4")]
     pub messages: Bytes,
     /// Whether any message has a non-empty key.
@@ -152,7 +155,8 @@ pub struct Append {
     /// Whether any message has a null key.
     #[prost(bool, tag = "6")]
     pub lacks_keys: bool,
-    /// The latest event time of its messages; absent if they have none.
+    /// The latest Kafka timestamp (event time) among the batch's messages. Absent if they have
+    /// none.
     #[prost(uint64, optional, tag = "7")]
     pub time_ms: Option<u64>,
     /// The producer's sequence number. If set, a retried batch is stored only once.
@@ -162,7 +166,8 @@ pub struct Append {
     /// batch. Since version 7.
     #[prost(uint32, optional, tag = "9")]
     pub sent_bytes: Option<u32>,
-    /// As in [`super::Publish`].
+    /// Identifies the schema against which the leader validated the messages, as in
+    /// [`super::Publish`].
     #[prost(uint32, tag = "10")]
     pub rule: u32,
 }
@@ -173,7 +178,8 @@ pub struct Sequence {
     /// The producer id, chosen by the caller.
     #[prost(uint64, tag = "1")]
     pub producer: u64,
-    /// A higher epoch fences the lower ones, and restarts the sequence at 0.
+    /// The producer's epoch. A higher epoch fences the lower ones, and restarts the sequence
+    /// numbers at 0.
     #[prost(uint32, tag = "2")]
     pub epoch: u32,
     /// The sequence number of the first message. It wraps at 2³¹.
@@ -182,8 +188,8 @@ pub struct Sequence {
     /// Whether the batch belongs to the producer's open transaction.
     #[prost(bool, tag = "4")]
     pub is_transactional: bool,
-    /// Set if an earlier batch may have failed. This batch must then not be the first that the
-    /// partition sees from the producer.
+    /// Set if an earlier batch of the producer may have failed. The partition then refuses this
+    /// batch unless it already knows the producer.
     #[prost(bool, tag = "5")]
     pub follows: bool,
     /// Identifies the user who may use the producer id. The same id with another owner is a
@@ -192,8 +198,8 @@ pub struct Sequence {
     pub owner: u64,
 }
 
-/// Begins or resolves a producer's transaction in one partition of a log queue. The command is
-/// idempotent.
+/// Begins, commits or aborts a Kafka producer's transaction in one partition of a log queue. The
+/// command is idempotent.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Mark {
     /// The partition, as `namespace@partition`.
@@ -202,20 +208,21 @@ pub struct Mark {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub queue: String,
-    /// See [`Sequence::producer`].
+    /// The Kafka producer id, as in [`Sequence::producer`].
     #[prost(uint64, tag = "3")]
     pub producer: u64,
-    /// See [`Sequence::epoch`].
+    /// The producer's epoch. A higher epoch fences the lower ones, and restarts the sequence
+    /// numbers at 0.
     #[prost(uint32, tag = "4")]
     pub epoch: u32,
     /// The transaction's serial number; 0 means the open transaction. It grows with each
     /// transaction of the producer, so a late command changes nothing.
     #[prost(uint64, tag = "5")]
     pub serial: u64,
-    /// A [`Marker`].
+    /// A [`Marker`]: begin, commit or abort.
     #[prost(enumeration = "Marker", tag = "6")]
     pub marker: i32,
-    /// See [`Sequence::owner`].
+    /// Identifies the user who may use the producer id, as in [`Sequence::owner`].
     #[prost(fixed64, tag = "7")]
     pub owner: u64,
 }
@@ -226,9 +233,9 @@ pub struct Mark {
 pub enum Marker {
     /// The partition starts accepting the transaction's batches.
     Begin = 0,
-    /// The batches become visible.
+    /// Commits the transaction: its batches become visible.
     Commit = 1,
-    /// The batches never become visible.
+    /// Aborts the transaction: its batches never become visible.
     Abort = 2,
 }
 

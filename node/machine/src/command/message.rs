@@ -47,7 +47,8 @@ pub struct Selector {
 pub enum Action {
     /// Invalid: the command is refused.
     Unspecified = 0,
-    /// The messages return to their place in the order, as if they had never failed.
+    /// The parked messages return to their place in the delivery order, as if they had never
+    /// failed.
     Redrive = 1,
     /// The messages are marked as done.
     Discard = 2,
@@ -65,13 +66,13 @@ pub struct Unpark {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "3")]
     pub subscription: String,
-    /// An [`Action`].
+    /// An [`Action`]: redrive or discard.
     #[prost(enumeration = "Action", tag = "4")]
     pub action: i32,
     /// The messages to act on.
     #[prost(message, required, tag = "5")]
     pub selector: Selector,
-    /// Maximum messages per second. 0 means no limit.
+    /// The maximum messages to redrive or discard per second. 0 means no limit.
     #[prost(uint32, tag = "6")]
     pub per_second: u32,
 }

@@ -76,8 +76,8 @@ pub use transact::{
 pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Scram, Subject, User};
 pub use workflow::{Address, AddressKind, Entry, EntryKind, Record, RunRef, StepOutcome, Then};
 
-/// One entry of the log. Read it with [`crate::versions::read`], since its messages may be stored
-/// after the commands.
+/// One Raft entry: a batch of commands. Decode it with [`crate::versions::read`], since the
+/// commands' message bytes may be stored after them.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Batch {
     /// The format version needed to read the entry. This must always be the first field: see
@@ -113,29 +113,31 @@ impl Batch {
         }
     }
 
-    /// Encodes the entry. The leader does this once, and the network, the log and apply share the
-    /// bytes.
+    /// Encodes the batch as a Raft entry. The leader does this once, and replication, the log and
+    /// the state machine share the bytes.
     pub fn encode(&self) -> Bytes {
         prost::Message::encode_to_vec(self).into()
     }
 }
 
-/// See [`Op::Tick`].
+/// Advances time, which expires leases and runs other timers. See [`Op::Tick`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Tick {}
 
-/// See [`Op::GiveNodeIds`].
+/// Allocates node ids for new members. See [`Op::GiveNodeIds`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct GiveNodeIds {
-    /// The highest id among the members. The founding members got their ids before the log existed.
+    /// The highest node id among the current members. New ids start above it, since the founding
+    /// members got theirs before the log existed.
     #[prost(uint64, tag = "1")]
     pub above: u64,
-    /// How many ids to allocate; 0 only records `above`.
+    /// How many node ids to allocate. With 0, the command only records `above`.
     #[prost(uint64, tag = "2")]
     pub count: u64,
 }
 
-/// See [`Op::BeginEpoch`].
+/// After a data loss, skips the positions, tokens and ids that the lost log may have issued. See
+/// [`Op::BeginEpoch`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct BeginEpoch {
     /// The new minimum for positions, tokens, key versions and session ids. It is above any number
@@ -144,13 +146,14 @@ pub struct BeginEpoch {
     pub numbers_from: u64,
 }
 
-/// See [`Op::RaiseVersion`].
+/// Raises the cluster's active format version. See [`Op::RaiseVersion`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RaiseVersion {
     /// The new active version. Ignored unless it is higher than the current one.
     #[prost(uint32, tag = "1")]
     pub to: u32,
-    /// In a new cluster's first entry: its [`Layout::voters`]. Since version 7.
+    /// Only in a new cluster's first Raft entry: how many voters shard 0 should have
+    /// ([`Layout::voters`]). Since version 7.
     #[prost(uint32, tag = "2")]
     pub voters: u32,
 }

@@ -6,8 +6,8 @@ use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV
 /// noncharacter, which applications do not use and which sorts after all their keys.
 pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 
-/// The prefix of the KV keys that only record that a Kafka topic was refused. Since version 7,
-/// these keys are deleted with their namespace.
+/// The prefix of the KV keys that record a refusal concerning a Kafka topic. They hold no user
+/// data, so since version 7 they are deleted with their namespace.
 pub const REFUSED_TOPIC_PREFIX: &str = "$kafka/refused/";
 
 /// The KV key with the schema registry's counters and defaults. Since version 7, it is deleted with
@@ -17,7 +17,7 @@ pub const SCHEMA_STATE_KEY: &str = "$kafka/schema/state";
 /// Creates, changes or deletes a namespace.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct PutNamespace {
-    /// Its name.
+    /// The namespace's name.
     #[prost(string, tag = "1")]
     pub name: String,
     /// The namespace's current revision, or 0 if it does not exist yet. Any other value is refused.
@@ -43,10 +43,10 @@ pub struct Quotas {
     /// The maximum stored bytes: messages, and keys and values of the KV.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// Messages published per second. Enforced by the leader.
+    /// The maximum messages published per second. Enforced by the leader.
     #[prost(uint64, tag = "5")]
     pub messages_per_second: u64,
-    /// Connections with open producers or consumers. Enforced by the leader.
+    /// The maximum connections with open producers or consumers. Enforced by the leader.
     #[prost(uint64, tag = "6")]
     pub connections: u64,
     /// The maximum number of keys in the KV. 0 means [`KV_KEYS_MAX`]. Since version 6.

@@ -9,7 +9,8 @@ use crate::reply::Refusal;
 /// Creates a partitioned queue, or raises the number of a queue's partitions.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PartitionQueue {
-    /// The queue. With `raises`, only its namespace and name are used.
+    /// The queue to create. With `raises`, only its namespace and name are used, to find the
+    /// existing queue.
     #[prost(message, required, tag = "1")]
     pub create: CreateQueue,
     /// The queue's new number of partitions.
@@ -26,8 +27,9 @@ pub struct PartitionQueue {
     /// other errors, but always refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
-    /// If set, repeating a queue's current partition count changes nothing. Otherwise it can make
-    /// the namespace spread its local KV keys over that many partitions. Since version 7.
+    /// If set, asking for the partition count that the queue already has changes nothing. Otherwise
+    /// such a request can make the namespace spread its partition-local KV keys over that many
+    /// partitions. Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
     /// If set, the new partitions start delivering without waiting for partition 0 to finish the
@@ -36,37 +38,37 @@ pub struct PartitionQueue {
     pub releases: bool,
 }
 
-/// Delivers the oldest parcels (batches) of one outbox to their target partition, which skips any
-/// parcels that it already has.
+/// Delivers the oldest batches (parcels) that one partition holds for another. The receiving
+/// partition skips those that it already has.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Relay {
-    /// The target, as `namespace@partition`.
+    /// The receiving partition, as `namespace@partition`.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The partition that sends the parcels.
+    /// The partition that sends the relayed batches.
     #[prost(uint32, tag = "2")]
     pub source: u32,
-    /// A [`Cargo`].
+    /// A [`Cargo`]: the kind of item that is relayed, such as messages or queue definitions.
     #[prost(enumeration = "Cargo", tag = "3")]
     pub cargo: i32,
-    /// The queue that the parcels are for. Empty for queue definitions, join steps and step
-    /// outcomes, and for messages that are routed by subject.
+    /// The queue that the relayed messages are for. Empty if they are routed by subject, or if the
+    /// command relays something other than messages.
     #[prost(string, tag = "4")]
     pub queue: String,
-    /// The parcels, in ascending order of their numbers.
+    /// The relayed batches, in ascending order of their relay numbers.
     #[prost(message, repeated, tag = "5")]
     pub parcels: Vec<Parcel>,
-    /// For `Cargo::Unplaced`: the source partition has deleted every parcel below this number.
-    /// Since version 7.
+    /// The source partition has deleted all its batches below this relay number, so the receiver
+    /// need not remember them for deduplication. Only for `Cargo::Unplaced`. Since version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
-    /// If set, the parcels (child runs, signals, cancels and resumes) are delivered ahead of
-    /// earlier parcels that the workflow refuses. Since version 7.
+    /// If set, these workflow messages (child runs, signals, cancels and resumes) are delivered
+    /// ahead of earlier relayed batches that the workflow's queue refuses. Since version 7.
     #[prost(bool, tag = "7")]
     pub overtakes: bool,
-    /// The last parcel number in the latest [`Reply::Overtaken`](crate::reply::Reply::Overtaken).
-    /// It confirms that the source deleted those parcels before it built this command. Since
-    /// version 7.
+    /// Confirms that the source partition has deleted the batches that were delivered out of order:
+    /// the last relay number in the latest [`Reply::Overtaken`](crate::reply::Reply::Overtaken).
+    /// Since version 7.
     #[prost(uint64, tag = "8")]
     pub overtaken: u64,
 }
@@ -78,12 +80,12 @@ pub struct AvoidPartitions {
     /// The namespace, without a partition.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// In ascending order.
+    /// The partitions that are down, in ascending order.
     #[prost(uint32, repeated, tag = "2")]
     pub partitions: Vec<u32>,
 }
 
-/// What an outbox between partitions holds.
+/// The kind of item that one partition relays to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Cargo {
@@ -92,17 +94,20 @@ pub enum Cargo {
     /// Messages for a queue that the source partition does not have. They go to partition 0, which
     /// chooses their partitions and passes them on.
     Unplaced = 1,
-    /// Each parcel is one encoded [`Definition`].
+    /// Changes to partitioned queues: each relayed item is one encoded [`Definition`].
     Definitions = 2,
-    /// Each parcel is one encoded [`Join`](super::Join). Since version 7.
+    /// Changes to fan-ins and events: each relayed item is one encoded [`Join`](super::Join). Since
+    /// version 7.
     Joins = 3,
-    /// Each parcel is one encoded [`StepOutcome`](super::StepOutcome). Since version 7.
+    /// Results of workflow steps: each relayed item is one encoded
+    /// [`StepOutcome`](super::StepOutcome). Since version 7.
     Outcomes = 4,
 }
 
 impl Cargo {
-    /// Whether the target partition may pass messages on to further partitions. The source then
-    /// keeps each parcel until those messages have arrived there too.
+    /// Whether the receiving partition may relay these messages again, to further partitions. The
+    /// source partition then keeps each batch until its messages have reached their final
+    /// partitions.
     pub fn is_passed_on(self) -> bool {
         matches!(self, Self::Unplaced | Self::Joins)
     }
@@ -112,16 +117,16 @@ impl Cargo {
 /// consecutive relay numbers, which a shard never reuses.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Parcel {
-    /// The relay number of the first message.
+    /// The relay number (sequence number for relaying between partitions) of the first message.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// As in [`super::Publish`].
+    /// The encoded length of each message in `messages`, as in [`super::Publish`].
     #[prost(uint32, repeated, tag = "2")]
     pub lengths: Vec<u32>,
-    /// As in [`super::Publish`].
+    /// The encoded messages, back to back, as in [`super::Publish`].
     #[prost(bytes = "bytes", tag = "3")]
     pub messages: Bytes,
-    /// As in [`super::Publish`].
+    /// The bitwise OR of all the messages' attribute flags, as in [`super::Publish`].
     #[prost(uint32, tag = "4")]
     pub attributes: u32,
     /// Whether the messages are dead letters or forwarded copies.
@@ -131,23 +136,26 @@ pub struct Parcel {
     /// options, and discarded if the queue has been deleted.
     #[prost(bool, tag = "6")]
     pub is_routed: bool,
-    /// For placed and routed messages: the id of their queue in partition 0.
+    /// The id that the messages' queue has in partition 0, which tells it from other queues of the
+    /// same name. Set for `Cargo::Placed`, and for messages that an exchange routed.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
-    /// For `Cargo::Placed`: the relay number of the queue's latest definition in the source
-    /// partition. The messages wait until the target partition has that definition too.
+    /// The relay number of the latest queue definition (settings) that the source partition had.
+    /// The messages wait until the receiving partition has that definition too. Only for
+    /// `Cargo::Placed`.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
-    /// Whether the parcel holds the message that a fan-in or an event publishes when it ends. Since
+    /// Whether this batch holds the message that a fan-in or an event publishes when it ends. Since
     /// version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// Set on a relayed `Join` if its source partition still holds earlier messages for the join's
-    /// queue. Also set on the parcel with the join's resulting message, which then waits until
-    /// those earlier messages have left. Since version 7.
+    /// Keeps a fan-in's or event's message from overtaking earlier messages for the same queue. Set
+    /// on a relayed `Join` if its source partition has yet to relay such messages, and on the
+    /// resulting message, which waits for them. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
-    /// Links the parcel's single message to a workflow run. Since version 7.
+    /// Set if the batch is a single message that concerns a workflow run, such as a step or a
+    /// signal. Since version 7.
     #[prost(message, optional, boxed, tag = "11")]
     pub address: Option<Box<super::Address>>,
 }
@@ -168,7 +176,7 @@ pub struct SubjectRoute {
 /// leader.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ExchangeRoute {
-    /// Its name.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// The indexes of the queue's messages, in ascending order, among all messages that the
@@ -181,16 +189,18 @@ pub struct ExchangeRoute {
 }
 
 impl Parcel {
-    /// One past the number of the parcel's last message.
+    /// The relay number that follows this batch's last message.
     pub fn end(&self) -> u64 {
         self.number.saturating_add(self.lengths.len() as u64)
     }
 }
 
-/// Deletes parcels that all their target partitions have received.
+/// Deletes relayed batches from their source partition, once their target partitions have received
+/// them.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimRelayed {
-    /// The first number of each parcel. Parcels that were already deleted are skipped.
+    /// The batches to delete, each named by the relay number of its first message. Those that are
+    /// already deleted are skipped.
     #[prost(uint64, repeated, tag = "1")]
     pub numbers: Vec<u64>,
 }
@@ -199,42 +209,44 @@ pub struct TrimRelayed {
 /// has newer ones.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Definition {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub name: String,
     /// The queue's partition count: partitions from this number on do not have the queue. 0 means
     /// that the queue was deleted.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// The number of partitions over which the namespace's local KV keys are spread.
+    /// The number of partitions over which the namespace's partition-local KV keys are spread.
     #[prost(uint32, tag = "3")]
     pub key_partitions: u32,
     /// The settings of the queue itself.
     #[prost(message, required, tag = "4")]
     pub queue: QueueSettings,
-    /// Sorted by name.
+    /// The queue's subscriptions, sorted by name.
     #[prost(message, repeated, tag = "5")]
     pub subs: Vec<SubDefinition>,
     /// The queue's id in partition 0, which distinguishes it from earlier and later queues of the
     /// same name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// The relay number of the last definition of this queue that the sender has from before a data
-    /// loss.
+    /// For recovery after a data loss: the relay number of the queue's last definition that the
+    /// sending partition has from before the loss.
     #[prost(uint64, tag = "7")]
     pub known: u64,
-    /// Partition 0 has lost the definitions between `known` and this number, if there were any.
+    /// For recovery after a data loss: partition 0 has lost any definitions of the queue with relay
+    /// numbers between `known` and this one.
     #[prost(uint64, tag = "8")]
     pub lost_below: u64,
-    /// The subscriptions that this change created, updated or deleted.
+    /// The names of the subscriptions that were created, updated or deleted since the queue's
+    /// previous definition.
     #[prost(string, repeated, tag = "9")]
     pub changed_subs: Vec<String>,
-    /// The definition before this change, with only the subscriptions in `changed_subs`. Absent if
+    /// The queue's previous definition, with only the subscriptions in `changed_subs`. Absent if
     /// nothing has changed.
     #[prost(message, optional, boxed, tag = "10")]
     pub before: Option<Box<Definition>>,
-    /// In a definition that a partition sends back to partition 0: the relay number of the outdated
-    /// definition that this one replies to.
+    /// Set when a partition sends its newer definition back to partition 0, which lost data: the
+    /// relay number of the outdated definition that it received.
     #[prost(uint64, tag = "11")]
     pub answers: u64,
     /// The log settings, if the queue is a log queue.
@@ -245,36 +257,37 @@ pub struct Definition {
     pub used_partitions: u32,
 }
 
-/// A subscription in a [`Definition`].
+/// A subscription's settings, as part of a partitioned queue's [`Definition`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SubDefinition {
-    /// Its name.
+    /// The subscription's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its settings.
+    /// The subscription's settings.
     #[prost(message, required, tag = "2")]
     pub settings: Settings,
-    /// Its filter; `None` matches every message.
+    /// The subscription's filter. `None` matches every message.
     #[prost(message, optional, tag = "3")]
     pub filter: Option<Filter>,
-    /// Its forward rules.
+    /// The subscription's forward rules: the dead-letter queues for the messages that it gives up
+    /// on.
     #[prost(message, required, tag = "4")]
     pub forward: Forward,
     /// The id of the user who set `forward`, or 0 if the rules have no owner.
     #[prost(uint64, tag = "5")]
     pub owner: u64,
-    /// Its options.
+    /// The subscription's rate limits, concurrency limit and status retention.
     #[prost(message, required, tag = "6")]
     pub options: SubOptions,
-    /// Whether it is paused.
+    /// Whether the subscription is paused.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
     /// Where the subscription starts in a partition that does not have it yet.
     #[prost(message, required, tag = "8")]
     pub start: Start,
-    /// Keeps the order by key after a running queue is partitioned: the other partitions deliver
-    /// nothing until partition 0 has finished its messages below this position. 0 once it has.
-    /// Since version 7.
+    /// Preserves per-key order when an existing queue is partitioned: the new partitions deliver
+    /// nothing until partition 0 has finished its messages below this position. It is then reset to
+    /// 0. Since version 7.
     #[prost(uint64, tag = "9")]
     pub cut: u64,
     /// The lowest token for new leases, so that a key's fencing tokens keep rising when the key
@@ -284,8 +297,8 @@ pub struct SubDefinition {
 }
 
 impl Op {
-    /// The namespace and name of the queue or exchange whose definition this operation changes, if
-    /// any.
+    /// The namespace and name of the queue or exchange that this operation creates, configures or
+    /// deletes, if any.
     pub fn defines(&self) -> Option<(&str, &str)> {
         let (namespace, name) = match self {
             Op::CreateQueue(one) => (&one.namespace, &one.name),

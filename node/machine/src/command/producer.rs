@@ -14,7 +14,7 @@ pub struct OpenProducer {
     /// How long an idle session is kept, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub ttl_ms: u64,
-    /// Identifies the client that opens it: 16 random bytes.
+    /// Identifies the client that opens the session: 16 random bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub holder: Bytes,
     /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if that
@@ -30,7 +30,7 @@ pub struct CloseProducer {
     /// The session, as returned in [`crate::reply::ProducerOpened`].
     #[prost(uint64, tag = "1")]
     pub producer: u64,
-    /// The session's current epoch. Any other value is refused.
+    /// The producer session's epoch, which grows each time it is opened. A stale value is refused.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
@@ -47,7 +47,7 @@ pub struct Publish {
     /// The producer session, as returned in [`crate::reply::ProducerOpened`].
     #[prost(uint64, tag = "3")]
     pub producer: u64,
-    /// The session's current epoch. Any other value is refused.
+    /// The producer session's epoch, which grows each time it is opened. A stale value is refused.
     #[prost(uint64, tag = "4")]
     pub epoch: u64,
     /// Sequence number of the first message.
@@ -63,12 +63,12 @@ pub struct Publish {
     /// [compressed](crate::compression) them.
     #[prost(bytes = "bytes", tag = "8")]
     pub messages: Bytes,
-    /// The bitwise OR of all the messages' [`crate::message::attributes`]. Admission parses each
-    /// message anyway, so this saves the state machine from doing it again.
+    /// The bitwise OR of all the messages' [`crate::message::attributes`]. The leader parses each
+    /// message anyway when it admits the publish, so the state machine need not parse them again.
     #[prost(uint32, tag = "9")]
     pub attributes: u32,
-    /// The [schema rule](super::QueueSettings::rule) against which the leader validated the new
-    /// messages. Since version 7.
+    /// Identifies the schema against which the leader validated the new messages: the queue's
+    /// [schema rule](super::QueueSettings::rule). Since version 7.
     #[prost(uint32, tag = "10")]
     pub rule: u32,
 }

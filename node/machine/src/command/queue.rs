@@ -11,19 +11,19 @@ pub struct CreateQueue {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Settings of its `default` subscription.
+    /// The settings of the queue's `default` subscription.
     #[prost(message, required, tag = "3")]
     pub settings: Settings,
     /// Settings of the queue itself.
     #[prost(message, required, tag = "4")]
     pub queue: QueueSettings,
-    /// The filter of its `default` subscription; `None` matches every message.
+    /// The filter of the queue's `default` subscription. `None` matches every message.
     #[prost(message, optional, tag = "5")]
     pub filter: Option<Filter>,
     /// Subject patterns. The queue gets each message that is published to a matching subject.
     #[prost(string, repeated, tag = "6")]
     pub routes: Vec<String>,
-    /// The forward rules of its `default` subscription.
+    /// The forward rules (dead-letter queues) of the queue's `default` subscription.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
 }
@@ -44,7 +44,7 @@ pub struct UpdateQueue {
     /// check.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
-    /// All of its routes.
+    /// The complete new list of subject patterns whose messages the queue gets.
     #[prost(string, repeated, tag = "5")]
     pub routes: Vec<String>,
 }

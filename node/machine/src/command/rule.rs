@@ -4,8 +4,8 @@
 
 use super::QueueSettings;
 
-/// The schema rule of a queue with [`QueueSettings::schema_prefix`]. Any other nonzero rule is a
-/// schema's id.
+/// The special schema id meaning that each body names its own schema version
+/// ([`QueueSettings::schema_prefix`]). Any other nonzero rule is the id of a fixed schema.
 pub const PREFIX_RULE: u32 = u32::MAX;
 
 impl QueueSettings {
@@ -28,14 +28,15 @@ impl QueueSettings {
 /// schema.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Validated {
-    /// The queue's name. The validation covers every batch and join that names this queue.
+    /// The queue's name. The validation covers every batch, fan-in and event of the transaction
+    /// that names this queue.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// The schema rule that the leader used. See [`QueueSettings::rule`].
+    /// Identifies the schema that the leader validated against. See [`QueueSettings::rule`].
     #[prost(uint32, tag = "2")]
     pub rule: u32,
-    /// The messages routed to the queue that were validated too, as ascending indexes among all
-    /// messages of the transaction.
+    /// The validated messages that reach the queue by routing instead of naming it, as ascending
+    /// indexes among all messages of the transaction.
     #[prost(uint32, repeated, tag = "3")]
     pub routed: Vec<u32>,
     /// The indexes of the routed messages that violate the schema. The queue rejects them, if the

@@ -9,13 +9,14 @@ pub struct QueueSettings {
     /// Whether messages may have a priority. Requires order `none` in every subscription.
     #[prost(bool, tag = "2")]
     pub priorities: bool,
-    /// Maximum messages in any one subscription.
+    /// The maximum backlog of any one subscription, in messages.
     #[prost(uint64, tag = "3")]
     pub max_length: u64,
-    /// Maximum encoded bytes of messages in any one subscription.
+    /// The maximum backlog of any one subscription, in encoded bytes.
     #[prost(uint64, tag = "4")]
     pub max_bytes: u64,
-    /// An [`OnFull`]; requires `max_length` or `max_bytes`.
+    /// An [`OnFull`]: what happens to a publish when the queue is full. Requires `max_length` or
+    /// `max_bytes`.
     #[prost(enumeration = "OnFull", tag = "5")]
     pub on_full: i32,
     /// The retention policy.
@@ -24,28 +25,28 @@ pub struct QueueSettings {
     /// The size limit of the queue's trace of message lifecycle events, in bytes.
     #[prost(uint64, tag = "7")]
     pub trace_bytes: u64,
-    /// A [`Compression`]. If a command leaves it unspecified, an existing queue keeps its current
-    /// compression. Since version 6.
+    /// A [`Compression`] for the queue's batches. If a command leaves it unspecified, an existing
+    /// queue keeps its current compression. Since version 6.
     #[prost(enumeration = "Compression", tag = "8")]
     pub compression: i32,
     /// Whether each message starts a workflow run. Fixed when the queue is created. An update that
     /// omits this or a following setting leaves it unchanged. Since version 7.
     #[prost(bool, optional, tag = "9")]
     pub workflow: Option<bool>,
-    /// How long a finished run is kept, in milliseconds.
+    /// How long a finished workflow run is kept, in milliseconds.
     #[prost(uint64, optional, tag = "10")]
     pub keep_runs_ms: Option<u64>,
-    /// The limit on the entries of a run's journal.
+    /// The maximum number of entries in a workflow run's journal.
     #[prost(uint64, optional, tag = "11")]
     pub journal_entries: Option<u64>,
-    /// The limit on the size of a run's journal, in bytes.
+    /// The maximum size of a workflow run's journal, in bytes.
     #[prost(uint64, optional, tag = "12")]
     pub journal_bytes: Option<u64>,
     /// The id of the schema that bodies must match.
     #[prost(uint64, optional, tag = "13")]
     pub schema_id: Option<u64>,
-    /// Whether each message body must name a version of the queue's subject in the schema registry,
-    /// and match that version.
+    /// Whether each message body must start with a prefix that names one of the queue's schemas in
+    /// the registry, and must match that schema.
     #[prost(bool, optional, tag = "14")]
     pub schema_prefix: Option<bool>,
 }
@@ -111,8 +112,8 @@ pub enum Compression {
 /// keep it. Setting no limit implies `until_done`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Retain {
-    /// Keeps messages until every subscription is done with them. Without it, messages outside the
-    /// limits are deleted even if they are not done.
+    /// Keeps messages until every subscription is done with them. If unset, messages beyond the
+    /// retention limits are deleted even if they are unprocessed.
     #[prost(bool, tag = "1")]
     pub until_done: bool,
     /// Keeps a batch for this many milliseconds after it was published. 0 means no limit.
@@ -145,7 +146,7 @@ impl Retain {
 /// Settings of a subscription. A zero means the default.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Settings {
-    /// An [`Order`].
+    /// An [`Order`]: whether messages are delivered in total order, in order per key, or in none.
     #[prost(enumeration = "Order", tag = "1")]
     pub order: i32,
     /// Length of a lease, in milliseconds.
@@ -164,7 +165,8 @@ pub struct Settings {
     /// After this many failed attempts, `on_exhausted` applies to a message. 0 means no limit.
     #[prost(uint32, tag = "6")]
     pub max_attempts: u32,
-    /// An [`OnExhausted`]; only with `max_attempts`.
+    /// An [`OnExhausted`]: what happens to a message after `max_attempts` failures. Requires
+    /// `max_attempts`.
     #[prost(enumeration = "OnExhausted", tag = "7")]
     pub on_exhausted: i32,
     /// How many messages of one key may be leased at once; only with [`Order::Key`].
@@ -180,8 +182,8 @@ pub struct Settings {
     /// with `max_lag`.
     #[prost(enumeration = "OnFull", tag = "11")]
     pub on_lag: i32,
-    /// `on_exhausted` also applies to a message once this many consumers in a row have died while
-    /// holding it.
+    /// Once this many consumers in a row have died while holding a message, it is treated as having
+    /// run out of attempts (see `on_exhausted`).
     #[prost(uint32, tag = "12")]
     pub max_deaths: u32,
 }
@@ -192,7 +194,7 @@ pub struct Settings {
 pub enum Order {
     /// The default: [`Order::None`].
     Unspecified = 0,
-    /// Competing consumers; a returned message keeps its position.
+    /// No strict order: consumers compete for messages, and a returned message keeps its position.
     None = 1,
     /// One active consumer; no message overtakes an earlier one.
     Total = 2,

@@ -13,11 +13,12 @@ use crate::versions::BATCHED;
 
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
-/// The largest entry whose messages are grouped by queue after the commands. Grouping may make an
-/// entry slightly longer, so an entry near the size limit is left as it is.
+/// The largest Raft entry whose message bytes are regrouped by queue. Grouping may make an entry
+/// slightly longer, so one near the size limit is left as it is.
 const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 
-/// A command with its encoded length and its weight, which are computed once.
+/// A command with its encoded length and its weight (estimated cost to apply), which are computed
+/// once.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Measured {
     command: Command,
@@ -47,7 +48,8 @@ impl Measured {
         1 + encoded_len_varint(self.bytes as u64) + self.bytes
     }
 
-    /// The number of rows that the command may touch: see [`Op::weight`].
+    /// The command's estimated cost, as the number of stored rows that it may touch. See
+    /// [`Op::weight`].
     pub fn weight(&self) -> u64 {
         self.weight
     }
@@ -91,8 +93,8 @@ impl Measured {
 }
 
 impl Batch {
-    /// Encodes an entry with these commands. [`crate::versions::read`] decodes this entry and the
-    /// output of [`Batch::encode`] to the same batch.
+    /// Encodes a Raft entry with these commands. The bytes may differ from those of
+    /// [`Batch::encode`], but [`crate::versions::read`] decodes both to the same batch.
     pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
         let head = Batch {
             format_version,

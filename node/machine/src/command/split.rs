@@ -15,7 +15,7 @@ pub struct Split {
     /// The new shard. Its id also identifies the split.
     #[prost(uint32, tag = "2")]
     pub target: u32,
-    /// The moving namespaces, with the placements that they have afterwards.
+    /// The namespaces that move to the new shard, each with its placement after the split.
     #[prost(message, repeated, tag = "3")]
     pub placements: Vec<Placement>,
     /// The split's progress; a `SplitState`.
@@ -33,12 +33,12 @@ pub struct Split {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum SplitState {
-    /// The target's Raft group is forming.
+    /// The new shard's Raft group is forming.
     Forming = 0,
     /// The source shard sends the namespaces' rows to the target shard.
     Copying = 1,
-    /// The source shard is asked to abort the split. It may have handed over the namespaces
-    /// already.
+    /// The source shard is asked to abort the split. That may come too late, if it has already
+    /// handed over the namespaces.
     Cancelling = 2,
     /// The catalogue now places the namespaces in the target shard.
     Done = 3,
@@ -52,7 +52,7 @@ impl Split {
         !matches!(self.state(), SplitState::Done | SplitState::Failed)
     }
 
-    /// The names of the moving namespaces.
+    /// The names of the namespaces that the split moves.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.placements.iter().map(|it| it.name.as_str())
     }
@@ -61,8 +61,8 @@ impl Split {
 /// During a shard split, stores rows copied from the source shard in the target shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Import {
-    /// Identifies the source shard's leader that sends the rows. Only that leader knows which rows
-    /// have changed since it sent them.
+    /// Identifies the leader of the source shard that sent these rows. Only that leader knows which
+    /// rows have changed since it sent them.
     #[prost(uint64, tag = "1")]
     pub sender: u64,
     /// The import's sequence number, from 0. A repeated number is skipped, and a gap is refused.
@@ -71,7 +71,7 @@ pub struct Import {
     /// The source shard's replicated time.
     #[prost(uint64, tag = "3")]
     pub time_ms: u64,
-    /// The source shard's encoded row of id counters.
+    /// The source shard's id counters, encoded as it stores them.
     #[prost(bytes = "bytes", tag = "4")]
     pub counters: Bytes,
     /// The rows to write or delete.
@@ -82,10 +82,10 @@ pub struct Import {
 /// A row of an [`Import`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ImportedRow {
-    /// Its key.
+    /// The row's key in the state store.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Absent if the row is deleted.
+    /// The row's value. Absent if the row is to be deleted.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: Option<Bytes>,
 }
@@ -97,19 +97,20 @@ pub struct EndSplit {
     /// The outcome that the source shard stores.
     #[prost(message, required, tag = "1")]
     pub outcome: SplitOutcome,
-    /// For a handover: the digest of the state that the target shard has copied. The command must
-    /// then be alone in its entry.
+    /// The digest of the state that the target shard has copied. Set only when the namespaces are
+    /// handed over, and the command must then be alone in its Raft entry.
     #[prost(bytes = "bytes", tag = "2")]
     pub digest: Bytes,
 }
 
-/// How a shard's latest split has ended. Stored as a row of the source.
+/// How a shard's latest split has ended. The source shard stores this in its state.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SplitOutcome {
-    /// See [`Split::target`].
+    /// The id of the new shard, which also identifies the split. See [`Split::target`].
     #[prost(uint32, tag = "1")]
     pub target: u32,
-    /// The number of [`Import`] commands that make up the copy; 0 if the split was aborted.
+    /// How many [`Import`] commands copied the namespaces to the new shard. 0 means that the split
+    /// was aborted.
     #[prost(uint64, tag = "2")]
     pub imports: u64,
     /// Why the split was aborted.

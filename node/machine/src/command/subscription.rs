@@ -6,8 +6,8 @@ use crate::message::Header;
 /// Selects a subscription's messages: those that match all given criteria.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Filter {
-    /// A pattern of subjects: tokens between dots, `*` for any one token, a last `>` for one or
-    /// more. An empty pattern matches any subject.
+    /// A subject pattern of dot-separated tokens, where `*` matches any one token and a final `>`
+    /// matches one or more. An empty pattern matches any subject.
     #[prost(string, tag = "1")]
     pub subject: String,
     /// Headers that a message must have, with these values.
@@ -18,15 +18,15 @@ pub struct Filter {
 /// Where a subscription begins.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Start {
-    /// A [`StartKind`].
+    /// A [`StartKind`]: earliest, latest, a position or a time.
     #[prost(enumeration = "StartKind", tag = "1")]
     pub kind: i32,
-    /// The position, or the time in milliseconds since 1970.
+    /// The position to start at, or the time in milliseconds since 1970, depending on `kind`.
     #[prost(uint64, tag = "2")]
     pub at: u64,
 }
 
-/// See [`Start`].
+/// The ways to say where a subscription begins. See [`Start`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum StartKind {
@@ -36,9 +36,9 @@ pub enum StartKind {
     Earliest = 1,
     /// After the last message.
     Latest = 2,
-    /// At a position.
+    /// At the position in `Start::at`.
     Position = 3,
-    /// At the first message that was published at a time or later.
+    /// At the first message that was published at or after the time in `Start::at`.
     Time = 4,
 }
 
@@ -54,20 +54,21 @@ pub struct CreateSub {
     /// Name of the subscription.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// Its settings.
+    /// The subscription's settings.
     #[prost(message, required, tag = "4")]
     pub settings: Settings,
-    /// Its filter; `None` matches every message.
+    /// The subscription's filter. `None` matches every message.
     #[prost(message, optional, tag = "5")]
     pub filter: Option<Filter>,
-    /// Where it begins.
+    /// Where in the queue the subscription begins.
     #[prost(message, required, tag = "6")]
     pub start: Start,
-    /// Its forward rules.
+    /// The subscription's forward rules: the dead-letter queues for the messages that it gives up
+    /// on.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
-    /// Whether the subscription is a Kafka share group. Its consumers then use no local KV keys.
-    /// Since version 7.
+    /// Whether the subscription is a Kafka share group, whose consumers never use partition-local
+    /// KV keys. Since version 7.
     #[prost(bool, tag = "8")]
     pub is_share_group: bool,
 }
@@ -162,8 +163,8 @@ pub struct SubOptions {
     /// The period of the rate limit. Requires `rate`, and defaults to one second.
     #[prost(uint64, tag = "3")]
     pub rate_period_ms: u64,
-    /// Maximum deliveries at once after an idle period. Requires `rate`. Defaults to the deliveries
-    /// allowed in 100 ms, and at least one.
+    /// The rate limit's burst: the maximum deliveries at once after an idle period. Requires
+    /// `rate`. Defaults to the deliveries allowed in 100 ms, and at least one.
     #[prost(uint32, tag = "4")]
     pub burst: u32,
     /// Maximum messages leased at the same time.

@@ -90,7 +90,7 @@ operations! {
         audit: None,
         access: Access::Queue(Consume, &c.queue),
     }
-    /// Replaces a consumer's credit.
+    /// Sets a consumer's credit: how many unsettled messages it may hold.
     7 Credit {
         reply: () = Reply::Done => (),
         validate: validate::check_credit(c),
@@ -267,7 +267,8 @@ operations! {
         audit: acts::put_namespace_event(c),
         access: Access::ClusterAdmin,
     }
-    /// Records an administrative action that is not an operation itself.
+    /// Adds an audit record for an administrative action that has no command of its own, such as a
+    /// membership change.
     25 RecordAudit {
         reply: () = Reply::Done => (),
         validate: validate::check_record_audit(c),
@@ -277,7 +278,7 @@ operations! {
         audit: Some((c.act(), "", c.subject.clone())),
         access: Access::ClusterAdmin,
     }
-    /// Starts a new epoch after data was lost.
+    /// After a data loss, skips the positions, tokens and ids that the lost log may have issued.
     26 BeginEpoch {
         validate: Ok(()),
         precheck: Ok(()),
@@ -286,7 +287,8 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-    /// Creates a queue with options, or renews it.
+    /// Creates a queue with options. If it exists, restarts the timer after which it expires when
+    /// unused.
     27 DeclareQueue {
         reply: () = Reply::Done => (),
         validate: validate::check_declare_queue(c),
@@ -306,7 +308,7 @@ operations! {
         audit: None,
         access: Access::AnyOn(&c.name),
     }
-    /// Deletes a queue if it is unused or empty.
+    /// Deletes a queue, optionally only if it is unused or empty.
     29 RemoveQueue {
         reply: () = Reply::Done => (),
         validate: validate::check_queue_path(&c.namespace, "name", &c.name),
@@ -386,7 +388,7 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-    /// Updates a copy of the catalogue.
+    /// Updates a shard's copy of the catalogue (cluster metadata).
     37 SyncCatalogue {
         validate: validate::check_sync_catalogue(c),
         precheck: Ok(()),
@@ -417,7 +419,8 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-    /// Deletes the parcels (relayed batches) that their target partitions have accepted.
+    /// Deletes relayed batches from their source partition, once their target partitions have
+    /// received them.
     40 TrimRelayed {
         validate: validate::check_trim_relayed(c),
         precheck: Ok(()),
@@ -476,7 +479,7 @@ operations! {
         audit: acts::queue_event(Act::PurgeQueue, &c.namespace, &c.queue),
         access: Access::Queue(Manage, &c.queue),
     }
-    /// Sets the partitions that are skipped when a message has no key.
+    /// Lists the partitions that are down, so that messages without a key go to the others.
     46 AvoidPartitions {
         validate: validate::check_avoid_partitions(c),
         precheck: Ok(()),

@@ -2,13 +2,13 @@
 
 use super::CreateQueue;
 
-/// A name with a value.
+/// A name and value attached to a queue, exchange or binding as metadata.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Label {
-    /// The name.
+    /// The label's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The value.
+    /// The label's value.
     #[prost(string, tag = "2")]
     pub value: String,
 }
@@ -26,7 +26,8 @@ pub struct QueueOptions {
     /// never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// Exchanges cap priorities at this value. 0 means no limit.
+    /// A message that arrives through an exchange has its priority capped at this value. 0 means no
+    /// limit.
     #[prost(uint32, tag = "4")]
     pub max_priority: u32,
     /// The header whose value becomes the key of a message that arrives through an exchange without
@@ -40,20 +41,22 @@ pub struct QueueOptions {
     /// one.
     #[prost(string, optional, tag = "7")]
     pub id_header: Option<String>,
-    /// The queue's length limits apply to ready messages only. Since version 6.
+    /// If set, the queue's length limits count only messages that wait for a consumer. Since
+    /// version 6.
     #[prost(message, optional, tag = "8")]
     pub ready_limit: Option<ReadyLimit>,
-    /// If set, only the oldest non-passive consumer of the `default` subscription gets messages.
-    /// Fixed when the queue is created. Since version 6.
+    /// If set, only the oldest consumer of the `default` subscription gets messages, not counting
+    /// those with `Role::Passive`. Fixed when the queue is created. Since version 6.
     #[prost(bool, tag = "9")]
     pub single_active: bool,
-    /// Exchanges reset priorities at or below this value to 0. Since version 6.
+    /// A message that arrives through an exchange gets priority 0 if its own is at or below this
+    /// value. Since version 6.
     #[prost(uint32, tag = "10")]
     pub normal_priority: u32,
 }
 
-/// Makes `max_length` and `max_bytes` count only messages that wait for a consumer, and only their
-/// bodies.
+/// Makes `max_length` and `max_bytes` count only messages that wait for a consumer. `max_bytes`
+/// then counts only their bodies.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ReadyLimit {
     /// Set if the queue's length limit is 0. The queue's settings then store 1, because 0 means no
@@ -72,18 +75,19 @@ pub struct DeadLetter {
     /// The exchange's name. If it is empty, the routing key names a queue.
     #[prost(string, tag = "1")]
     pub exchange: String,
-    /// Replaces the message's routing keys.
+    /// If set, replaces the routing keys of each dead-lettered message.
     #[prost(string, optional, tag = "2")]
     pub routing_key: Option<String>,
 }
 
-/// Creates a queue with options. An existing queue is renewed, whatever its settings.
+/// Creates a queue with options. If the queue exists, only restarts its expiry timer, even if its
+/// settings differ.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeclareQueue {
-    /// The queue.
+    /// The queue's name and settings.
     #[prost(message, required, tag = "1")]
     pub create: CreateQueue,
-    /// Its options.
+    /// The queue's options.
     #[prost(message, required, tag = "2")]
     pub options: QueueOptions,
     /// If set, the command replaces the options of an existing queue, and never creates a queue.
@@ -95,10 +99,10 @@ pub struct DeclareQueue {
 /// Restarts the timer after which an unused queue expires.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RenewQueue {
-    /// The namespace.
+    /// The queue's namespace.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "2")]
     pub name: String,
 }
@@ -106,10 +110,10 @@ pub struct RenewQueue {
 /// Deletes a queue, optionally only if it is unused or empty.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RemoveQueue {
-    /// The namespace.
+    /// The queue's namespace.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "2")]
     pub name: String,
     /// If set, the deletion is refused if the queue has consumers.
@@ -139,7 +143,7 @@ pub enum ExchangeKind {
 /// The settings of an exchange.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Exchange {
-    /// An [`ExchangeKind`].
+    /// An [`ExchangeKind`]: direct, fanout, topic or headers.
     #[prost(enumeration = "ExchangeKind", tag = "1")]
     pub kind: i32,
     /// Whether the exchange is deleted when its last binding is removed.
@@ -163,13 +167,13 @@ pub struct Exchange {
 /// Creates an exchange. An existing one stays as it is.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeclareExchange {
-    /// The namespace.
+    /// The exchange's namespace.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The exchange.
+    /// The exchange's name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Its settings.
+    /// The exchange's settings.
     #[prost(message, required, tag = "3")]
     pub exchange: Exchange,
     /// If set, the command replaces an existing exchange's alternate exchange and labels, and never
@@ -182,10 +186,10 @@ pub struct DeclareExchange {
 /// delete.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RemoveExchange {
-    /// The namespace.
+    /// The exchange's namespace.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The exchange.
+    /// The exchange's name.
     #[prost(string, tag = "2")]
     pub name: String,
     /// If set, the deletion is refused if the exchange is the source of a binding.
@@ -196,25 +200,25 @@ pub struct RemoveExchange {
 /// A route from an exchange to a queue or another exchange. All fields together identify it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Binding {
-    /// The exchange.
+    /// The name of the exchange that messages are routed from.
     #[prost(string, tag = "1")]
     pub source: String,
-    /// Where matching messages go.
+    /// The name of the queue or exchange that gets the matching messages.
     #[prost(string, tag = "2")]
     pub target: String,
-    /// The target is an exchange.
+    /// Whether `target` is an exchange rather than a queue.
     #[prost(bool, tag = "3")]
     pub to_exchange: bool,
-    /// The key or pattern.
+    /// The binding key, or the pattern for a topic exchange.
     #[prost(string, tag = "4")]
     pub key: String,
-    /// What a headers exchange compares.
+    /// The headers that a message must have, if the source is a headers exchange.
     #[prost(message, repeated, tag = "5")]
     pub headers: Vec<HeaderRule>,
     /// If set, one matching header is enough. Otherwise all must match.
     #[prost(bool, tag = "6")]
     pub match_any: bool,
-    /// Labels distinguish bindings that route the same way. Since version 6.
+    /// Metadata that tells apart bindings which would otherwise be identical. Since version 6.
     #[prost(message, repeated, tag = "7")]
     pub labels: Vec<Label>,
 }
@@ -222,7 +226,7 @@ pub struct Binding {
 /// A header that a binding asks for.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HeaderRule {
-    /// Its name.
+    /// The header's name.
     #[prost(string, tag = "1")]
     pub name: String,
     /// The required value; `None` accepts any value.
@@ -233,10 +237,10 @@ pub struct HeaderRule {
 /// Adds or removes a binding.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Bind {
-    /// The namespace.
+    /// The binding's namespace.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The binding.
+    /// The binding to add or remove.
     #[prost(message, required, tag = "2")]
     pub binding: Binding,
     /// If set, the command removes the binding, if it exists, instead of adding it.
@@ -265,7 +269,7 @@ pub enum Role {
     Shared = 0,
     /// The subscription's only consumer.
     Exclusive = 1,
-    /// A consumer that only polls or finishes its leases. It does not keep the queue alive, and is
-    /// ignored when exclusivity is checked.
+    /// A consumer that only polls, or only settles the leases that it already holds. It does not
+    /// keep an unused queue from being deleted, and may coexist with an exclusive consumer.
     Passive = 2,
 }

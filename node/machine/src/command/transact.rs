@@ -18,14 +18,15 @@ pub struct Transact {
     /// [`crate::reply::ProducerOpened`]. 0 means no session.
     #[prost(uint64, tag = "2")]
     pub producer: u64,
-    /// The session's current epoch. Any other value is refused.
+    /// The producer session's epoch, which grows each time it is opened. A stale value is refused.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
     /// The transaction's unique number in the session, at least 1. These numbers are independent of
     /// those of [`super::Publish`], and may have gaps.
     #[prost(uint64, tag = "4")]
     pub seq: u64,
-    /// The producer has received the receipts of its transactions up to this number.
+    /// The producer has received the receipts of its transactions up to this sequence number, so
+    /// they can be deleted.
     #[prost(uint64, tag = "5")]
     pub acked_seq: u64,
     /// Preconditions, which are checked first.
@@ -34,10 +35,11 @@ pub struct Transact {
     /// Leases to settle.
     #[prost(message, repeated, tag = "7")]
     pub settle: Vec<SettleLease>,
-    /// Messages to publish, after the settles, cancels and removals.
+    /// The messages to publish. This happens after `settle`, `cancel` and `take_parked` are
+    /// applied.
     #[prost(message, repeated, tag = "8")]
     pub publish: Vec<PublishTo>,
-    /// Keys to write, after the publishes.
+    /// The KV keys to write, after the messages are published.
     #[prost(message, repeated, tag = "9")]
     pub put: Vec<Put>,
     /// Failure reasons, which the ranges of `settle` refer to by number.
@@ -49,7 +51,8 @@ pub struct Transact {
     /// Parked messages to remove from their subscriptions, after the cancels.
     #[prost(message, repeated, tag = "12")]
     pub take_parked: Vec<TakeParked>,
-    /// A [`Tolerance`](super::Tolerance). Since version 5.
+    /// A [`Tolerance`](super::Tolerance): which failures to publish through an exchange are skipped
+    /// instead of refusing the transaction. Since version 5.
     #[prost(enumeration = "super::Tolerance", tag = "13")]
     pub tolerance: i32,
     /// Progress and results for some of the leases in `settle`. Since version 6.
@@ -60,29 +63,30 @@ pub struct Transact {
     #[prost(message, repeated, tag = "15")]
     pub routes: Vec<super::SubjectRoute>,
     /// The queues that the transaction's messages reach through exchanges. Needed in partitions
-    /// other than 0. Since version 6.
+    /// other than 0, because only partition 0 stores exchanges. Since version 6.
     #[prost(message, repeated, tag = "16")]
     pub exchange_routes: Vec<super::ExchangeRoute>,
     /// Changes to fan-ins and events, applied after all other parts. Since version 7.
     #[prost(message, repeated, tag = "17")]
     pub joins: Vec<super::Join>,
-    /// A [`QuotaUse`] for the keys that the transaction writes. Only the node sets it. Since
-    /// version 7.
+    /// A [`QuotaUse`]: whether the transaction's KV writes may exceed the quotas. Only the server
+    /// sets it. Since version 7.
     #[prost(enumeration = "QuotaUse", tag = "18")]
     pub quota_use: i32,
     /// Entries to append to a workflow run's journal, applied before the publishes. Since version
     /// 7.
     #[prost(message, optional, boxed, tag = "19")]
     pub record: Option<Box<super::Record>>,
-    /// Links some of the batches in `publish` to workflow runs. Since version 7.
+    /// Marks batches in `publish` as workflow steps, or as signals, cancels or resumes for workflow
+    /// runs. Since version 7.
     #[prost(message, repeated, tag = "20")]
     pub addresses: Vec<super::Address>,
     /// The indexes of the leases in `settle` whose report is the text of a failure. If such a
     /// message is a workflow's step, the step fails. Since version 7.
     #[prost(uint32, repeated, tag = "21")]
     pub failures: Vec<u32>,
-    /// The schema rules against which the leader validated the messages, sorted by queue. Since
-    /// version 7.
+    /// For each queue, the schema against which the leader validated the messages. Sorted by queue.
+    /// Since version 7.
     #[prost(message, repeated, tag = "22")]
     pub validated: Vec<super::Validated>,
 }
@@ -93,11 +97,10 @@ pub struct Transact {
 pub enum QuotaUse {
     /// The keys must fit within the quotas.
     Normal = 0,
-    /// The keys help to drain the namespace, so stored messages do not count against the quota, and
-    /// the KV may exceed its quota by a fixed reserve.
+    /// For KV writes that help to drain a full namespace: stored messages do not count against the
+    /// byte quota, and the KV may exceed its own quota by a fixed reserve.
     Reserve = 1,
-    /// The quotas do not apply, because the keys finish work that has already begun and add little
-    /// data.
+    /// No quota applies. For small KV writes that finish work which has already begun.
     Exempt = 2,
 }
 
@@ -116,7 +119,7 @@ pub struct Report {
 /// A message that is not due yet, which a transaction cancels in every subscription.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Cancel {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Position of the message; 0 if it is named by its id.
@@ -139,7 +142,7 @@ pub struct Cancel {
 /// were parked with its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Name of the subscription; empty means `default`.
@@ -150,7 +153,7 @@ pub struct TakeParked {
     pub position: u64,
 }
 
-/// A requirement of a transaction.
+/// A precondition of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Require {
     /// The condition. The transaction is refused if it is missing or unknown.
@@ -158,7 +161,7 @@ pub struct Require {
     pub condition: Option<Condition>,
 }
 
-/// See [`Require`].
+/// The kinds of precondition that a transaction can have. See [`Require`].
 #[derive(Clone, PartialEq, Eq, Hash, prost::Oneof)]
 pub enum Condition {
     /// A KV key is at the given version.
@@ -175,10 +178,10 @@ pub enum Condition {
     Held(LeaseRange),
 }
 
-/// See [`Condition::Version`].
+/// Requires a KV key to have a given version. See [`Condition::Version`].
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RequireVersion {
-    /// The key.
+    /// The KV key.
     #[prost(string, tag = "1")]
     pub key: String,
     /// The required version. 0 means that the key must be absent.
@@ -186,10 +189,10 @@ pub struct RequireVersion {
     pub version: u64,
 }
 
-/// See [`Condition::Tail`].
+/// Requires a queue's last message to be at a given position. See [`Condition::Tail`].
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RequireTail {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Position of the last message that was published to the queue; 0 if nothing was ever
@@ -198,10 +201,10 @@ pub struct RequireTail {
     pub position: u64,
 }
 
-/// See [`Condition::LengthBelow`].
+/// Requires a subscription's backlog to be below a given length. See [`Condition::LengthBelow`].
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RequireLengthBelow {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Name of the subscription; empty means `default`.
@@ -215,7 +218,7 @@ pub struct RequireLengthBelow {
 /// `count` messages at consecutive positions, leased to one consumer with consecutive tokens.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct LeaseRange {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Name of the subscription; empty means `default`.
@@ -227,7 +230,7 @@ pub struct LeaseRange {
     /// The number of messages.
     #[prost(uint32, tag = "4")]
     pub count: u32,
-    /// Token of the first message.
+    /// The lease token of the first message.
     #[prost(uint64, tag = "5")]
     pub first_token: u64,
 }
@@ -235,7 +238,7 @@ pub struct LeaseRange {
 /// Leases that a transaction settles, whoever holds them.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SettleLease {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Name of the subscription; empty means `default`.
@@ -252,13 +255,13 @@ pub struct PublishTo {
     /// The queue. If empty, each message goes to every queue with a route that matches its subject.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// As in [`super::Publish`].
+    /// The encoded length of each message in `messages`, as in [`super::Publish`].
     #[prost(uint32, repeated, tag = "2")]
     pub lengths: Vec<u32>,
-    /// As in [`super::Publish`].
+    /// The encoded messages, back to back, as in [`super::Publish`].
     #[prost(bytes = "bytes", tag = "3")]
     pub messages: Bytes,
-    /// As in [`super::Publish`].
+    /// The bitwise OR of all the messages' attribute flags, as in [`super::Publish`].
     #[prost(uint32, tag = "4")]
     pub attributes: u32,
 }

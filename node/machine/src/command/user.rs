@@ -51,10 +51,10 @@ pub struct Scram {
     /// The PBKDF2 salt.
     #[prost(bytes = "bytes", tag = "3")]
     pub salt: Bytes,
-    /// Verifies the client's proof.
+    /// SCRAM's `StoredKey`, which verifies the client's proof.
     #[prost(bytes = "bytes", tag = "4")]
     pub stored_key: Bytes,
-    /// Signs the server's answer.
+    /// SCRAM's `ServerKey`, which signs the server's answer.
     #[prost(bytes = "bytes", tag = "5")]
     pub server_key: Bytes,
 }
@@ -71,7 +71,7 @@ impl fmt::Debug for Scram {
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 #[prost(skip_debug)]
 pub struct ApiToken {
-    /// Its name, unique among the user's tokens.
+    /// The token's name, unique among the user's tokens.
     #[prost(string, tag = "1")]
     pub name: String,
     /// SHA-256 of the secret.
@@ -91,8 +91,8 @@ pub struct Grant {
     /// The kind of resource that the pattern matches.
     #[prost(enumeration = "Resource", tag = "2")]
     pub resource: i32,
-    /// For queues and keys: a name, or a prefix followed by `*`. For subjects: a pattern as in
-    /// routes.
+    /// Which resources the grant covers. For queues and KV keys: a name, or a prefix followed by
+    /// `*`. For subjects: a subject pattern with `*` and `>` wildcards.
     #[prost(string, tag = "3")]
     pub pattern: String,
     /// The permissions, without duplicates.
@@ -116,20 +116,20 @@ pub enum Resource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Permission {
-    /// Not a permission.
+    /// The default for an unset field. It permits nothing.
     Unspecified = 0,
-    /// Publish messages; write keys.
+    /// Permits publishing messages and writing KV keys.
     Publish = 1,
-    /// Receive and settle messages; route a subject's messages to a queue.
+    /// Permits receiving and settling messages, and routing a subject's messages to a queue.
     Consume = 2,
-    /// Look at messages without receiving them; read keys.
+    /// Permits looking at messages without receiving them, and reading KV keys.
     Peek = 3,
     /// Redrive and discard parked messages.
     Redrive = 4,
     /// Create, change, purge and delete queues and subscriptions.
     Manage = 5,
-    /// All of the above on every resource. If granted in all namespaces, it also covers users and
-    /// members.
+    /// Includes every other permission, on every resource. If granted in all namespaces, it also
+    /// permits managing users and cluster members.
     Admin = 6,
 }
 
@@ -145,7 +145,7 @@ pub struct Caller {
     pub revision: u64,
 }
 
-/// What a permission is needed for.
+/// The resource that a permission is checked against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject<'a> {
     /// A queue.
@@ -160,7 +160,7 @@ pub enum Subject<'a> {
     Key(&'a str),
     /// Every key with this prefix.
     Keys(&'a str),
-    /// Anything in the namespace.
+    /// Any resource in the namespace: a grant on at least one is enough.
     Some,
 }
 

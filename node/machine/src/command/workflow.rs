@@ -4,80 +4,82 @@
 use bytes::Bytes;
 use quorate_terms::workflows::ENTRY_OVERHEAD_BYTES;
 
-/// Appends entries to a workflow run's journal, and may end the run's lease. Only the worker that
-/// holds the lease may send it.
+/// Appends entries to a workflow run's journal, and may suspend or end the run. Only the worker
+/// that holds the run's lease may send it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
     /// The workflow's queue.
     #[prost(string, tag = "1")]
     pub workflow: String,
-    /// The position of the run's message.
+    /// The position of the message that started the workflow run.
     #[prost(uint64, tag = "2")]
     pub position: u64,
-    /// The token of the run's lease.
+    /// The token of the worker's lease on the workflow run.
     #[prost(uint64, tag = "3")]
     pub token: u64,
     /// How many `Record`s were applied to the run before this one. Any other number is refused, so
     /// that a repeated request appends nothing.
     #[prost(uint64, tag = "4")]
     pub sequence: u64,
-    /// Entries of the kinds that [a worker writes](EntryKind::is_recorded).
+    /// The journal entries to append. Only the kinds that [a worker writes](EntryKind::is_recorded)
+    /// are allowed.
     #[prost(message, repeated, tag = "5")]
     pub entries: Vec<Entry>,
-    /// A [`Then`].
+    /// A [`Then`]: whether the workflow run continues, suspends, parks or ends after these entries.
     #[prost(enumeration = "Then", tag = "6")]
     pub then: i32,
-    /// With [`Then::Suspend`]: when the run becomes ready again; 0 if only a new journal entry
-    /// wakes it.
+    /// With [`Then::Suspend`]: when the workflow run wakes up. 0 means that only a new journal
+    /// entry wakes it.
     #[prost(uint64, tag = "7")]
     pub until_ms: u64,
-    /// With [`Then::Suspend`]: the number of the first entry that the worker has not seen. If that
-    /// entry existed before this record, the run is ready at once.
+    /// With [`Then::Suspend`]: the number of the first journal entry that the worker has not seen.
+    /// If that entry already exists, the run wakes up at once.
     #[prost(uint64, tag = "8")]
     pub seen: u64,
-    /// Depending on `then`: what the run waits for, why it parks or fails, or its new seed after a
-    /// restart. A failure may include a stack trace, as in [`quorate_terms::failure`].
+    /// Depending on `then`: what the workflow run waits for, why it parks or fails, or its new seed
+    /// after a restart. A failure may include a stack trace, as in [`quorate_terms::failure`].
     #[prost(string, tag = "9")]
     pub text: String,
-    /// The run's result, or its input after a restart.
+    /// The workflow run's result, or its new input if it restarts.
     #[prost(bytes = "bytes", tag = "10")]
     pub value: Bytes,
 }
 
-/// What happens to a run after a [`Record`].
+/// What happens to a workflow run after its worker has appended to its journal with a [`Record`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Then {
-    /// The worker keeps the lease.
+    /// The workflow run continues, and its worker keeps the lease.
     Continue = 0,
-    /// The run releases its worker until its wake-up time or its next journal entry. It still
-    /// blocks later runs with the same key.
+    /// The workflow run gives up its worker until its wake-up time or its next journal entry. It
+    /// still blocks later runs with the same key.
     Suspend = 1,
-    /// The run is parked, together with later runs that have the same key.
+    /// The workflow run is parked, together with later runs that have the same key.
     Park = 2,
-    /// The run begins again with a new input. Only its unread signals stay in the journal.
+    /// The workflow run begins again with a new input. Only its unread signals stay in the journal.
     Restart = 3,
-    /// The run ends with a result.
+    /// The workflow run ends with a result.
     Complete = 4,
-    /// The run ends with an error.
+    /// The workflow run ends with an error.
     Fail = 5,
-    /// The run ends because it was cancelled.
+    /// The workflow run ends because it was cancelled.
     Cancel = 6,
-    /// The run's code failed without interrupting a step. This counts as a failed attempt.
+    /// The workflow's code failed while none of its steps was executing. This counts as a failed
+    /// attempt of the run.
     Retry = 7,
 }
 
 /// An entry of a workflow run's journal. The state machine does not interpret names or values.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Entry {
-    /// An [`EntryKind`].
+    /// An [`EntryKind`]: what this journal entry records.
     #[prost(enumeration = "EntryKind", tag = "1")]
     pub kind: i32,
-    /// When it was appended, by replicated time. The state machine sets it.
+    /// When the entry was appended to the journal, by replicated time. The state machine sets it.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// An operation's name and occurrence number, such as `reserve#2`, or the name of an event or a
-    /// patch.
+    /// The name of a workflow operation with its occurrence number, such as `reserve#2`, or the
+    /// name of an event or a patch (a versioned code change).
     #[prost(string, tag = "3")]
     pub name: String,
     /// An input, a result or a signal's value.
@@ -86,45 +88,53 @@ pub struct Entry {
     /// A failure, with an optional stack trace.
     #[prost(string, tag = "5")]
     pub error: String,
-    /// The id of a step's message or of a signal. In a `Started` entry, the run's seed.
+    /// The id of a signal, or of the message that a workflow step published. In a `Started` entry,
+    /// the run's seed.
     #[prost(string, tag = "6")]
     pub id: String,
-    /// The queue of a step's message.
+    /// The queue that a workflow step's message was published to.
     #[prost(string, tag = "7")]
     pub queue: String,
     /// The first part of a workflow step's argument, for display.
     #[prost(string, tag = "8")]
     pub argument: String,
-    /// A hash of the step's whole argument.
+    /// A hash of the workflow step's whole argument, so that a replay can detect that it has
+    /// changed.
     #[prost(fixed64, tag = "9")]
     pub fingerprint: u64,
-    /// A step's attempt, from 1.
+    /// The attempt number of a workflow step, counted from 1.
     #[prost(uint32, tag = "10")]
     pub attempt: u32,
-    /// The length of a wait or a backoff. A wait without one never times out.
+    /// The timeout of a workflow's wait, or the backoff before a step's retry. A wait without a
+    /// duration never times out.
     #[prost(uint64, optional, tag = "11")]
     pub duration_ms: Option<u64>,
-    /// Links a signal and the [`EntryKind::Received`] entry that consumed it: each has the other's
-    /// number. 0 in an unread signal.
+    /// Links a signal and the [`EntryKind::Received`] journal entry that consumed it: each holds
+    /// the other's entry number. 0 in a signal that is still unread.
     #[prost(uint64, tag = "12")]
     pub link: u64,
-    /// In [`EntryKind::Resume`]: from now on, replay accepts changed arguments in earlier entries.
+    /// In [`EntryKind::Resume`]: from now on, replaying the workflow run accepts step arguments
+    /// that differ from those in its earlier journal entries.
     #[prost(bool, tag = "13")]
     pub ignores_arguments: bool,
-    /// In [`EntryKind::Resume`]: the run publishes the messages of its unfinished steps again.
+    /// In [`EntryKind::Resume`]: the workflow run publishes the messages of its unfinished steps
+    /// again.
     #[prost(bool, tag = "14")]
     pub republishes: bool,
-    /// In an unread signal: a copy was sent to the workflow's queue for unread signals.
+    /// For a signal that the workflow run never read: whether a copy was sent to the queue that
+    /// collects the workflow's unread signals.
     #[prost(bool, tag = "15")]
     pub is_forwarded: bool,
-    /// In [`EntryKind::StepRetry`]: the function returned, but its result or transaction could not
-    /// be stored.
+    /// In [`EntryKind::StepRetry`]: the step's function succeeded, but its result or transaction
+    /// could not be stored.
     #[prost(bool, tag = "16")]
     pub has_returned: bool,
-    /// In [`EntryKind::StepRetry`]: an earlier attempt may have succeeded without being recorded.
+    /// In [`EntryKind::StepRetry`]: an earlier attempt of the step may have succeeded without being
+    /// recorded.
     #[prost(bool, tag = "17")]
     pub may_have_returned: bool,
-    /// In the outcome of a step: the step's message started a child run, whose id stays in use.
+    /// In the outcome of a workflow step: whether the step's message started a child run. Such a
+    /// run's id stays in use after it ends.
     #[prost(bool, tag = "18")]
     pub is_of_run: bool,
 }
@@ -138,7 +148,8 @@ impl Entry {
         }
     }
 
-    /// The bytes that the entry counts against the journal's limit and the byte quota.
+    /// The bytes that this journal entry counts against the journal's size limit and the
+    /// namespace's byte quota.
     pub fn size(&self) -> u64 {
         let texts = [
             &self.name,
@@ -157,49 +168,53 @@ impl Entry {
     }
 }
 
-/// The kinds of journal entry. The state machine writes those below 32, and workers the others.
+/// The kinds of entry in a workflow run's journal. The state machine writes the kinds numbered
+/// below 32, and workers write the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum EntryKind {
-    /// Unknown to this version.
+    /// A kind of journal entry that this build does not know.
     Unspecified = 0,
-    /// The run began, or restarted, with this input. The name is that of its parent run, if any.
+    /// The workflow run began, or restarted. The entry holds its input, and names its parent run,
+    /// if any.
     Started = 1,
-    /// An event was signalled.
+    /// The workflow run was sent a signal.
     Signal = 2,
-    /// The run was asked to cancel.
+    /// The workflow run was asked to cancel.
     Cancel = 3,
-    /// The run was resumed.
+    /// The workflow run was resumed.
     Resume = 4,
-    /// A step's message was acknowledged.
+    /// A workflow step succeeded: a consumer acknowledged the message that the step had published.
     Returned = 5,
-    /// A step's message finished in any other way, or its worker reported a failure.
+    /// A workflow step failed: its message finished without being acknowledged, or its consumer
+    /// reported a failure.
     Rejected = 6,
-    /// A step's message was purged or skipped by a seek, or its queue or subscription is gone.
+    /// A workflow step's message is lost: it was purged or skipped by a seek, or its queue or
+    /// subscription is gone.
     Missing = 7,
-    /// The run returned a result.
+    /// The workflow run returned a result.
     Completed = 8,
-    /// The run ended with an error.
+    /// The workflow run ended with an error.
     Failed = 9,
-    /// The run ended because it was cancelled.
+    /// The workflow run ended because it was cancelled.
     Cancelled = 10,
-    /// A local step returned a result.
+    /// A step that ran in the workflow's own worker returned a result.
     StepDone = 32,
-    /// An attempt of a local step failed, and the step is tried again.
+    /// An attempt of a step in the workflow's own worker failed, and the step is tried again.
     StepRetry = 33,
-    /// A local step failed for good.
+    /// A step in the workflow's own worker failed, and is not retried.
     StepFailed = 34,
-    /// A step was not started or retried, because the run is cancelled.
+    /// A workflow step was not started or retried, because its run is cancelled.
     StepCancelled = 35,
-    /// A step's message was published.
+    /// A workflow step published its message to a queue, for a consumer to handle.
     Called = 36,
-    /// A sleep or a wait for an event began.
+    /// The workflow run began to sleep, or to wait for an event.
     Waiting = 37,
-    /// A wait consumed a signal.
+    /// The workflow run's wait for an event consumed a signal.
     Received = 38,
-    /// A wait reached its deadline.
+    /// The workflow run's sleep or wait reached its deadline.
     Elapsed = 39,
-    /// A wait ended because it was no longer needed.
+    /// The workflow run abandoned a wait that it no longer needed.
     Withdrawn = 40,
     /// The run took the new branch of a patch (a versioned change to the workflow's code).
     Patched = 41,
@@ -207,77 +222,83 @@ pub enum EntryKind {
     Compensating = 42,
     /// A child run was asked to cancel.
     CancelSent = 43,
-    /// The run parked.
+    /// The workflow run was parked.
     Parked = 44,
 }
 
 impl EntryKind {
-    /// Whether workers write entries of this kind.
+    /// Whether journal entries of this kind are written by workers, rather than by the state
+    /// machine.
     pub fn is_recorded(self) -> bool {
         self >= Self::StepDone
     }
 }
 
-/// Links a published single-message batch to a workflow run.
+/// Marks a published message as a workflow step, or as a signal, cancel or resume for a workflow
+/// run. The message must be alone in its batch.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Address {
     /// The index of the batch in [`Transact::publish`](super::Transact::publish).
     #[prost(uint32, tag = "1")]
     pub nth: u32,
-    /// An [`AddressKind`].
+    /// An [`AddressKind`]: whether the message is a step, a signal, a cancel or a resume.
     #[prost(enumeration = "AddressKind", tag = "2")]
     pub kind: i32,
-    /// The id of the run that gets the message. Empty for a step.
+    /// The id of the workflow run to signal, cancel or resume. Empty if the message is a step.
     #[prost(string, tag = "3")]
     pub run: String,
-    /// The name of the step or the event.
+    /// The name of the workflow step, or of the signalled event.
     #[prost(string, tag = "4")]
     pub name: String,
-    /// The id of the step. For a signal, an optional id that deduplicates it within its run.
+    /// The id of the workflow step. For a signal, an optional id that deduplicates it within its
+    /// run.
     #[prost(string, tag = "5")]
     pub id: String,
-    /// The subscription that serves the step; empty means `default`.
+    /// The subscription whose consumers handle the workflow step's message. Empty means `default`.
     #[prost(string, tag = "6")]
     pub subscription: String,
-    /// See [`Entry::ignores_arguments`].
+    /// For a resume: the run's replay accepts changed step arguments. See
+    /// [`Entry::ignores_arguments`].
     #[prost(bool, tag = "7")]
     pub ignores_arguments: bool,
-    /// The calling run: the one that the transaction's [`Record`] belongs to. The state machine
-    /// sets it.
+    /// The workflow run that sends the message: the one that the transaction's [`Record`] belongs
+    /// to. The state machine sets it.
     #[prost(message, optional, tag = "8")]
     pub caller: Option<RunRef>,
-    /// See [`Entry::republishes`]. For a step, it means that the step's message was published
-    /// before.
+    /// For a resume: the run publishes its unfinished steps again ([`Entry::republishes`]). For a
+    /// step: its message was published before.
     #[prost(bool, tag = "9")]
     pub republishes: bool,
 }
 
-/// What an [`Address`] does with its message.
+/// What a message with an [`Address`] means to a workflow run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum AddressKind {
-    /// The message is stored as usual, and its outcome is returned to the calling run.
+    /// The message is a workflow step. It is stored as usual, and its outcome is returned to the
+    /// run that sent it.
     Step = 0,
-    /// The message's body becomes a signal in the run's journal.
+    /// The message's body becomes a signal in the workflow run's journal.
     Signal = 1,
-    /// Asks the run to cancel.
+    /// Asks the workflow run to cancel.
     Cancel = 2,
-    /// Ends the run at once, without undoing its steps.
+    /// Ends the workflow run at once, without undoing its steps.
     ForceCancel = 3,
-    /// Makes a parked or waiting run ready.
+    /// Makes a parked or waiting workflow run ready to execute.
     Resume = 4,
-    /// Like `Cancel`, but ignored unless the run is an unfinished child of the caller.
+    /// Like `Cancel`, but ignored unless the target is an unfinished child of the workflow run that
+    /// sends it.
     CancelChild = 5,
 }
 
 impl AddressKind {
-    /// Whether this kind is allowed only for the worker that holds a run's lease, together with a
-    /// [`Record`].
+    /// Whether only a workflow run itself may send this kind of message: its worker must hold the
+    /// lease, and include a [`Record`] in the transaction.
     pub fn needs_caller(self) -> bool {
         matches!(self, Self::Step | Self::CancelChild)
     }
 
-    /// Whether it is any of the ways to cancel a run.
+    /// Whether this is one of the ways to cancel a workflow run.
     pub fn is_cancel(self) -> bool {
         matches!(self, Self::Cancel | Self::ForceCancel | Self::CancelChild)
     }
@@ -292,13 +313,13 @@ impl AddressKind {
 /// cannot.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RunRef {
-    /// The run's partition, as `namespace@partition`.
+    /// The workflow run's partition, as `namespace@partition`.
     #[prost(string, tag = "1")]
     pub namespace: String,
     /// The workflow's queue.
     #[prost(string, tag = "2")]
     pub workflow: String,
-    /// The position of the run's message.
+    /// The position of the message that started the workflow run.
     #[prost(uint64, tag = "3")]
     pub position: u64,
 }
@@ -309,13 +330,13 @@ pub struct StepOutcome {
     /// The calling workflow run.
     #[prost(message, required, tag = "1")]
     pub caller: RunRef,
-    /// The entry to append to the run's journal.
+    /// The journal entry that reports the step's outcome to the calling run.
     #[prost(message, required, tag = "2")]
     pub entry: Entry,
-    /// The partition of the step's message.
+    /// The partition that stored the workflow step's message.
     #[prost(uint32, tag = "3")]
     pub source: u32,
-    /// The id of the namespace that stores the partition `source`.
+    /// The internal id of the partition `source`, which is stored as a namespace of its own.
     #[prost(uint32, tag = "4")]
     pub namespace: u32,
 }
