@@ -143,7 +143,7 @@ impl Router {
         }
     }
 
-    /// See [`ShardRouter::call_any`].
+    /// Sends a read-only call to any node that responds, or just to `only` if that is set.
     pub(crate) async fn call_any<T, F, Fut>(
         &self,
         only: Option<Address>,
@@ -160,7 +160,7 @@ impl Router {
             .inspect(|_| self.refresh_members_periodically())
     }
 
-    /// See [`ShardRouter::call_each`].
+    /// Calls every known node once, and returns the successful answers.
     pub(crate) async fn call_each<T, F, Fut>(
         &self,
         attempt_timeout: Duration,
@@ -175,7 +175,7 @@ impl Router {
             .await
     }
 
-    /// See [`ShardRouter::record_stream_end`].
+    /// Records that a stream to `leader` ended, and where that node said the leader is now.
     pub(crate) fn record_stream_end(
         &self,
         leader: &Leader,
@@ -186,19 +186,19 @@ impl Router {
             .record_stream_end(leader, now_at, answer);
     }
 
-    /// See [`ShardRouter::leader_changed`].
+    /// Asks the other nodes whether one of them has replaced `current`, which has gone silent.
     pub(crate) async fn leader_changed(&self, current: &Leader) -> bool {
         self.router_for(current.lane).leader_changed(current).await
     }
 
-    /// See [`ShardRouter::await_leader_change`].
+    /// Watches the leader of an idle stream, and resolves when it has been replaced.
     pub(crate) async fn await_leader_change(&self, current: &Leader) {
         self.router_for(current.lane)
             .await_leader_change(current)
             .await;
     }
 
-    /// See [`ShardRouter::no_leader_error`].
+    /// The error for a leader search that began at `started` and failed.
     pub(crate) fn no_leader_error(&self, started: Instant) -> Error {
         self.current_router().no_leader_error(started)
     }

@@ -51,7 +51,7 @@ impl Schema {
     }
 }
 
-/// See [`Schema::reference`].
+/// A schema's reference to a version of another subject, as added by [`Schema::reference`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SchemaReference {

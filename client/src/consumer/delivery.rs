@@ -263,7 +263,7 @@ impl<T> Delivery<T> {
         self.settle_later(Outcome::Ack);
     }
 
-    /// Like [`Delivery::settle`], but does not wait.
+    /// Reports the message's outcome like [`Delivery::settle`], but does not wait for confirmation.
     pub fn settle_later(self, outcome: Outcome) {
         self.lease.settle_later(outcome.into());
     }

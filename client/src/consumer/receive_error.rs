@@ -30,7 +30,8 @@ pub enum ReceiveError {
 }
 
 impl ReceiveError {
-    /// See [`Error::retryable`].
+    /// Whether the session failed with an error that a later retry may not meet, as
+    /// [`Error::retryable`] decides.
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Session(error) if error.retryable())
     }

@@ -49,7 +49,8 @@ impl Undecodable {
         self.raw.position
     }
 
-    /// See [`Delivery::partition`].
+    /// The partition that the message's position and lease token belong to, as in
+    /// [`Delivery::partition`].
     pub fn partition(&self) -> Option<u32> {
         self.raw.partition()
     }

@@ -35,7 +35,7 @@ impl Item {
     }
 }
 
-/// See [`Item::bytes`].
+/// The approximate size of an encoded message in memory and on the wire, in bytes.
 pub(super) fn bytes(message: &Bytes) -> usize {
     size_of::<Item>() + message.len()
 }

@@ -107,7 +107,8 @@ impl Log {
         }
     }
 
-    /// See [`Reader::next`](super::Reader::next).
+    /// Waits for the next stored message. After an error, the next call retries from the same
+    /// position.
     pub(crate) async fn next(&mut self) -> Option<Result<StoredMessage, Error>> {
         loop {
             if let Poll::Ready(next) = self.try_next() {
@@ -128,7 +129,7 @@ impl Log {
         }
     }
 
-    /// See [`Reader::missing`](super::Reader::missing).
+    /// The positions after the last message read that are known to be no longer stored.
     pub(crate) fn missing(&self) -> impl Iterator<Item = Range<u64>> {
         let before = self
             .ready

@@ -299,7 +299,8 @@ impl Transaction {
         self.push("", body, "application/json", message.meta)
     }
 
-    /// Like [`Transaction::route`], with a raw body.
+    /// Adds a message that is routed by its subject, like [`Transaction::route`], but with a raw
+    /// body.
     pub fn route_raw(self, message: Message<Bytes>) -> Self {
         self.push("", Ok(message.value), "", message.meta)
     }
@@ -488,7 +489,7 @@ impl Transaction {
         self.put_json_for(key, value, None)
     }
 
-    /// Like [`Transaction::put_for`], with a JSON-encoded value.
+    /// Writes a KV key that expires, like [`Transaction::put_for`], but with a JSON-encoded value.
     pub fn put_json_for(
         mut self,
         key: &str,

@@ -24,7 +24,8 @@ const STALLED_AFTER: Duration = Duration::from_millis(500);
 pub(super) struct Stalls {
     count: watch::Sender<usize>,
     concurrency: usize,
-    /// See [`Slot`].
+    /// One permit per handler that may run concurrently. A workflow run reacquires one after a
+    /// stall; see [`Slot`].
     permits: Arc<Semaphore>,
 }
 

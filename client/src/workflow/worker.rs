@@ -131,13 +131,13 @@ impl WorkflowWorker {
         self
     }
 
-    /// See [`Worker::session_timeout`].
+    /// Sets how long the session survives a disconnect, as [`Worker::session_timeout`] does.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.worker = self.worker.session_timeout(timeout);
         self
     }
 
-    /// See [`Worker::name`].
+    /// Sets the display name shown in consumer listings, as [`Worker::name`] does.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.worker = self.worker.name(name);
         self

@@ -97,7 +97,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
             // tick due.
             (1 | 2 | 8 | 9 | 10 | 14..=18, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
-            // The model tracks unfinished scans, detaches and assignments itself.
+            // The model itself tracks the other background work: scans, detaches, assignments.
             (_, Some(_)) => {}
         }
         from = [&key[..], &[0]].concat();
@@ -112,7 +112,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
         return check_equal("the next deadline of an import", &given, &None);
     }
     let expected = view::next_deadline(naive);
-    // After a split, the moved namespaces still have timers, and their deletion has one.
+    // After a shard split, the moved namespaces' timers and their cleanup may be due earlier.
     if naive.splitting.has_departed_rows
         && given.unwrap_or(u64::MAX) <= expected.unwrap_or(u64::MAX)
     {
@@ -309,7 +309,7 @@ fn compare_statuses(
         .map(|row| &*row.id)
         .filter(|id| !id.is_empty())
         .collect();
-    // Skip a subscription with unscanned messages, which may already be deleted.
+    // Skip a subscription that lags in scanning: its unscanned messages may be deleted already.
     for id in ids.into_iter().filter(|_| !sub.is_behind()) {
         let found = read::status(store, namespace, (name, sub_name), id).map_err(read_error)?;
         check_equal(

@@ -8,30 +8,31 @@ use quorate_machine::reply::{Span, Transacted};
 /// A producer session.
 #[derive(Clone, Debug, Default)]
 pub struct Producer {
-    /// Id of its namespace.
+    /// The id of the producer session's namespace.
     pub namespace: u32,
-    /// Its name.
+    /// The producer session's name.
     pub name: String,
     /// The id of the client that last opened the session.
     pub holder: Bytes,
-    /// How many times it was opened.
+    /// How many times the session was opened.
     pub epoch: u64,
-    /// The last sequence number.
+    /// The highest sequence number that the session has used.
     pub last_seq: u64,
     /// The producer has acknowledged the receipts up to this sequence number.
     pub acked_seq: u64,
-    /// How long it is remembered without use.
+    /// How long the session may be idle before it expires.
     pub ttl_ms: u64,
-    /// When it was used last.
+    /// When the session was last used.
     pub used_at_ms: u64,
-    /// When a tick next checks whether it is idle.
+    /// When a tick next checks whether the session has been idle for too long.
     pub look_at_ms: u64,
-    /// The queue id and position of every message that it published, by sequence number.
+    /// The queue id and position of every message that the session published, by sequence number.
     pub receipts: BTreeMap<u64, (u64, u64)>,
-    /// For each sequence number whose message was relayed: the relay numbers that its command used.
+    /// By producer sequence number, for messages relayed to another partition: the relay sequence
+    /// numbers that their command used.
     pub relayed: BTreeMap<u64, Span>,
     /// The producer has acknowledged the transaction receipts up to this sequence number.
     pub transactions_acked: u64,
-    /// The result of every transaction that it committed, by sequence number.
+    /// The result of every transaction that the session committed, by sequence number.
     pub transactions: BTreeMap<u64, Transacted>,
 }

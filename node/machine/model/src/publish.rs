@@ -227,13 +227,15 @@ impl Queue {
             self.drop_oldest(told, effects);
         }
         if !fresh.is_empty() {
-            // Pass the time 0, because only ticks apply retention by age.
+            // Apply retention by size and count only. The time 0 disables the age limit, which only
+            // ticks enforce.
             self.retain(0, effects);
         }
         Ok(positions)
     }
 
-    /// Marks as unscanned the messages that the machine reports as such.
+    /// Marks the messages that a subscription has not scanned yet, as the real state machine
+    /// reports them.
     fn mark_unscanned(&mut self, told: &mut Option<Vec<Step>>) {
         let id = self.id;
         let next = self.next_position();
@@ -381,8 +383,8 @@ impl Queue {
         }
     }
 
-    /// Whether an unscanned message is still kept. Retention may delete its batch without waiting
-    /// for the scan.
+    /// Whether a message that a subscription has not scanned yet is still stored. Retention may
+    /// delete its batch without waiting for the scan.
     pub(crate) fn keeps_unscanned(&self, position: u64) -> bool {
         let mut batches = self
             .batches
@@ -391,7 +393,7 @@ impl Queue {
         batches.any(|batch| self.settings.retain.until_done || self.is_within_bounds(batch))
     }
 
-    /// The last message with an id, if some subscription is not done with it.
+    /// The position of the last message with this id, if some subscription is not done with it.
     pub(crate) fn find_id(&self, id: &str) -> Option<u64> {
         let last = self
             .positions()
@@ -438,8 +440,8 @@ impl Queue {
         known
     }
 
-    /// Records the batches of a publish. A duplicate ends a batch. With `open`, the first messages
-    /// extend the previous batch.
+    /// Groups the messages of a publish into stored batches. A duplicate message ends a batch. If
+    /// `open` is set, the first messages extend the previous batch.
     fn record_batches(&mut self, positions: &[PositionRun], published_at_ms: u64, mut open: bool) {
         for run in positions {
             let first = run.first_position;
@@ -487,7 +489,8 @@ impl Queue {
         }
     }
 
-    /// Appends a message, which every subscription scans unless it is behind. Returns its position.
+    /// Appends a message to the queue, and returns its position. Every subscription scans it at
+    /// once, unless it is still scanning older messages.
     fn append(&mut self, bytes: Bytes, now_ms: u64) -> u64 {
         let content = message::Message::decode(bytes.clone()).unwrap_or_default();
         let is_run = self.settings.workflow();

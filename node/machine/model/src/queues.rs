@@ -143,7 +143,8 @@ impl Naive {
         let is_new = queue.settings != settings || queue.routes != command.routes;
         let bounds_are_new = queue.settings.retain != settings.retain;
         if settings.trace_bytes != queue.settings.trace_bytes {
-            // A tick may be due to trim the trace.
+            // The message trace's size limit changed, so the real state machine may need a tick to
+            // trim the trace.
             queue.is_trace_cut = true;
             queue.is_unswept = true;
         }
@@ -179,8 +180,8 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Adds a tombstone for a deleted queue. If there are too many, the oldest is merged into the
-    /// namespace's floor.
+    /// Remembers a deleted queue's last position and token in a tombstone. If there are too many,
+    /// the oldest is merged into the namespace's lower bound for new queues.
     fn add_tombstone(&mut self, namespace: &str, name: &str, ends: Ends) -> Result<(), Refusal> {
         let mut space = self.space(namespace)?;
         if ends.position <= space.floor.position && ends.token <= space.floor.token {
@@ -208,8 +209,8 @@ impl Naive {
         Ok(())
     }
 
-    /// Ends the consumers of a queue, or of one of its subscriptions: as many as the machine
-    /// reports. Ticks end the rest.
+    /// Ends the consumers of a queue, or of one of its subscriptions: as many as the real state
+    /// machine reports. Ticks end the rest.
     pub(crate) fn end_consumers(&mut self, queue: u64, sub: Option<u32>) {
         self.forget_leaving(|place| place.0 == queue && sub.is_none_or(|sub| sub == place.1));
         let is_over = |row: &Consumer| row.queue == queue && sub.is_none_or(|sub| row.sub == sub);
@@ -233,8 +234,9 @@ impl Naive {
         }
     }
 
-    /// Ends the reported consumers of deleted subscriptions. Stops at one that is not ending yet,
-    /// since its step may belong to a later command of the entry. Returns how many ended.
+    /// Ends those consumers of deleted subscriptions that the real state machine reports as ended,
+    /// and returns how many. Stops at one that is not ending yet, because that report may belong to
+    /// a later command of the Raft entry.
     pub(crate) fn end_reported_consumers(&mut self) -> usize {
         let mut steps = 0;
         let Self {
@@ -270,7 +272,8 @@ impl Naive {
             .collect();
         for sub in queue.subs.values_mut() {
             for row in sub.open_rows_mut() {
-                // A message held by an ended consumer counts as ready.
+                // The purge also removes messages leased to consumers that have ended, as if they
+                // were ready.
                 if !matches!(row.at, At::Leased { consumer, .. } if live.contains(&consumer)) {
                     row.at = At::Done;
                 }
@@ -281,7 +284,7 @@ impl Naive {
         self.purge_pending(id);
         for (name, before) in subs {
             // A purge gives the subscription a new id. Consumers that hold leases keep them and
-            // switch at once. The others are marked for migration, which may take several entries.
+            // switch at once. The others switch later, possibly over several Raft entries.
             let consumers = self.consumers_of(id, before);
             let Some(queue) = self
                 .queues

@@ -59,7 +59,8 @@ impl Queue {
                 .values()
                 .map(|sub| (self.ready_count_and_bytes(sub), sub.free_credit))
         };
-        // Consumers with free credit take the messages ahead of the last one.
+        // Messages that consumers with free credit would take at once do not count against the
+        // limit, except for the last one published.
         let in_front = |length: u64, free| (length + count - 1).saturating_sub(free);
         if all().any(|((length, _), free)| in_front(length, free) + 1 > max_length) {
             let holds = all().map(|((length, _), _)| length).max().unwrap_or(0);
@@ -89,7 +90,8 @@ impl Queue {
         Ok(())
     }
 
-    /// The message that a subscription has to drop next.
+    /// The message that a subscription must drop next to get within the queue's limits on ready
+    /// messages.
     fn next_to_drop(&self, name: &str) -> Option<u64> {
         let (max_length, max_bytes) = self.ready_limits(OnFull::DropOldest)?;
         let sub = &self.subs[name];
@@ -107,7 +109,8 @@ impl Queue {
         (length > max_length || bytes > max_bytes).then_some(next.position)
     }
 
-    /// Drops excess messages, up to a limit. Returns how many were dropped.
+    /// Drops at most `limit` of the ready messages that exceed the queue's limits. Returns how many
+    /// were dropped.
     fn drop_excess(&mut self, name: &str, limit: u64) -> u64 {
         let mut dropped = 0;
         while let Some(position) = self.next_to_drop(name).filter(|_| dropped < limit) {
@@ -144,7 +147,8 @@ impl Queue {
 }
 
 impl Naive {
-    /// The queues and subscriptions that have to drop something.
+    /// The queues and subscriptions that exceed their limits on ready messages, and so must drop
+    /// some.
     pub fn over_limit(&self) -> Vec<(String, String)> {
         let all = self
             .queues
@@ -165,8 +169,8 @@ impl Naive {
         .collect()
     }
 
-    /// At the start of an entry, drops as many excess messages as the real machine reports, or all
-    /// of them if the model runs alone.
+    /// At the start of a Raft entry, drops ready messages that exceed their queue's limits: as many
+    /// as the real state machine reports, or all if the model runs alone.
     pub(crate) fn trim_all(&mut self) {
         let mut steps = Vec::new();
         while let Some(step) = take_step(&mut self.told, |step| {

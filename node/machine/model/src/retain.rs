@@ -28,7 +28,8 @@ impl Sub {
 }
 
 impl Queue {
-    /// Whether a later message has the same key, in a queue that retains the latest of each.
+    /// Whether a later message has the same key, in a queue that retains only the latest message
+    /// per key.
     pub fn is_superseded(&self, position: u64) -> bool {
         let key = &self.message(position).content.key;
         let mut later = self.messages_from(position + 1).iter();
@@ -51,7 +52,7 @@ impl Queue {
             && (is_latest || !latest_per_key)
     }
 
-    /// When a batch exceeds the age limit, if there is one.
+    /// The time at which a batch exceeds the retention's age limit, if there is one.
     pub fn too_old_ms(&self, batch: &Together) -> Option<u64> {
         let for_ms = self.settings.retain.for_ms;
         (for_ms > 0).then(|| batch.published_at_ms.saturating_add(for_ms))

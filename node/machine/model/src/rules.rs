@@ -40,7 +40,7 @@ impl Naive {
     }
 }
 
-/// The index of the first message of a batch, among all messages of the transaction.
+/// The index of the first message of the transaction's `nth` batch, among all its messages.
 pub(crate) fn first_index(command: &Transact, nth: u32) -> u32 {
     let earlier = &command.publish[..nth as usize];
     earlier.iter().map(|it| it.lengths.len() as u32).sum()

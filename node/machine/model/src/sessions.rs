@@ -10,11 +10,12 @@ use crate::fields;
 use crate::naive::{At, Consumer, Naive, Sub, invalid, take_step};
 use crate::namespaces::check;
 
-/// The credit limit for a consumer whose leases can be revoked together.
+/// The maximum credit of a consumer whose leases may all have to be revoked at once, to keep their
+/// order.
 const TOTAL_CREDIT_MAX: u32 = 768;
 
 impl Sub {
-    /// The credit granted to a consumer that requests this much.
+    /// The credit that a consumer is granted when it requests `credit`.
     fn credit(&self, credit: u32) -> u32 {
         let go_back_together = match self.order() {
             Order::Total => true,
@@ -68,7 +69,8 @@ impl Naive {
         }) {
             return Err(invalid("session"));
         }
-        // A session whose subscription was deleted ends before it is used again.
+        // If the session's subscription was deleted, finish ending the session before its name is
+        // reused.
         let over = self
             .ending
             .iter()
@@ -136,8 +138,8 @@ impl Naive {
         }))
     }
 
-    /// Zeroes the credit of consumers that attached with `once` in this entry and got messages in
-    /// the effects from index `from` on.
+    /// Takes away the remaining credit of consumers that attached with the `once` flag in this Raft
+    /// entry and have received messages. Considers the effects from index `from` on.
     pub(crate) fn end_credit_once(&mut self, from: usize) {
         for id in std::mem::take(&mut self.attached_once) {
             let is_own =
@@ -148,7 +150,7 @@ impl Naive {
         }
     }
 
-    /// The consumers that discard what they park.
+    /// The consumers for which parking a message discards it instead.
     pub(crate) fn discarding_consumers(&self) -> Vec<u64> {
         let parks = |id| {
             self.queues
@@ -203,8 +205,8 @@ impl Naive {
         let number = row.sub;
         let now_ms = self.now_ms;
         let sub = self.sub_of(queue, number);
-        // No other consumer holds messages in these ordering domains, so there are no later leases
-        // to revoke.
+        // No other consumer holds messages that are ordered after these, so there are no later
+        // leases to revoke.
         let held = sub.held(consumer);
         let is_left = |step: &Step| step.kind == Kind::Leaving && step.first == consumer;
         let left = take_step(&mut self.told, is_left).map(|step| step.end);
@@ -228,8 +230,8 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// In a tick, releases the leases of ended consumers, as far as the machine reports. Returns
-    /// true if none remain.
+    /// In a tick, releases the leases of ended consumers, as far as the real state machine reports.
+    /// Returns true if none remain.
     pub(crate) fn release_ended_leases(&mut self) -> bool {
         let some = !self.leaving.is_empty();
         let mut steps = 0;
@@ -255,8 +257,8 @@ impl Naive {
         if some && steps == 0 {
             self.record_mismatch("nothing was released of what ended consumers hold".into());
         }
-        // A tick also visits consumers whose subscription was deleted. It always visits at least
-        // one, so if the machine reports none, none is left.
+        // A tick also cleans up consumers whose subscription was deleted. It always handles at
+        // least one, so if the real state machine reports none, none is left.
         if steps == 0 {
             self.left_behind.clear();
         }

@@ -11,9 +11,9 @@ use crate::naive::{At, Naive, Sub};
 
 /// What a subscription needs from the rest of the state to settle leases.
 pub(crate) struct SettleContext {
-    /// The consumers that discard what they park.
+    /// The consumers for which parking a message discards it instead.
     discarding: Vec<u64>,
-    /// The entry has version 6 or later.
+    /// Whether the Raft entry has format version 6 or later.
     is_current: bool,
 }
 
@@ -92,7 +92,7 @@ impl Naive {
 }
 
 fn extends_range(last: &SettleRange, next: &SettleRange) -> bool {
-    // Other outcomes ignore the reason.
+    // Only retries and parks use the failure reason, so it need not match for other outcomes.
     let has_a_reason = matches!(next.outcome(), To::Retry | To::Park);
     last.first_position + u64::from(last.count) == next.first_position
         && last.first_token + u64::from(last.count) == next.first_token
@@ -141,8 +141,8 @@ impl Sub {
             && (1..=self.last_token).contains(&token)
     }
 
-    /// Settles the held messages of a range. Returns those that were retried or released but not
-    /// requeued.
+    /// Settles the messages of a range that the consumer holds. Returns those that were retried or
+    /// released but not requeued.
     pub(crate) fn settle_range(
         &mut self,
         range: &SettleRange,

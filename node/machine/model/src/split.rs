@@ -18,16 +18,16 @@ pub struct Splitting {
     pub released: Option<Box<Naive>>,
     /// The state of the namespaces that the target shard takes over when it becomes active.
     pub arriving: Option<Box<Naive>>,
-    /// Set while the shard is the target of a split: the sending leader's id, and the number of
-    /// `Import` commands applied.
+    /// Set while the shard is the target of a split: the id of the leader that sends the rows, and
+    /// the number of `Import` commands applied.
     pub importing: Option<(u64, u64)>,
     /// The new namespaces that were placed in the target shard during the import, each with the
     /// number at which its positions and tokens start.
     pub(crate) placed: Vec<(Placement, u64)>,
     /// The target shard of the last split that has ended in this shard.
     ended: u32,
-    /// The namespaces that a split has moved away. The machine refuses their commands as `Moved`
-    /// until it has deleted their rows.
+    /// The namespaces that a split has moved away. The real state machine refuses their commands as
+    /// `Moved` until it has deleted their rows.
     pub(crate) names: BTreeSet<String>,
     consumers: BTreeSet<u64>,
     producers: BTreeSet<u64>,
@@ -35,17 +35,17 @@ pub struct Splitting {
     /// Whether the real machine still has rows of the namespaces that moved away. Set from its
     /// state.
     pub has_departed_rows: bool,
-    /// Whether the current entry has activated the target shard of a split, and so does no
+    /// Whether the current Raft entry has activated the target shard of a split, and so does no
     /// background work.
     pub(crate) has_just_activated: bool,
-    /// Whether the real machine has postponed the current `EndSplit`, because the digest differs or
-    /// too much garbage is left.
+    /// Whether the real state machine has postponed the current `EndSplit` command, because the two
+    /// shards' digests differ or too many obsolete rows are left.
     pub is_release_postponed: bool,
 }
 
 impl Splitting {
-    /// Forgets the namespaces that a split has moved away. Call once the machine has deleted their
-    /// rows.
+    /// Forgets the namespaces that a split has moved away. Call once the real state machine has
+    /// deleted their rows.
     pub fn forget_departed(&mut self) {
         self.names.clear();
         self.consumers.clear();

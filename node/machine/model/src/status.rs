@@ -13,13 +13,13 @@ use crate::view;
 /// The status that is kept for a finished message.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// Its row at the moment it finished.
+    /// The message's delivery state at the moment it finished.
     pub row: Row,
-    /// How it finished.
+    /// How the message finished.
     pub outcome: EventKind,
-    /// When it finished. Set at the end of its entry.
+    /// When the message finished. Set at the end of the Raft entry that finishes it.
     pub at_ms: Option<u64>,
-    /// For how long it is kept.
+    /// How long the status is kept after the message finished.
     pub keep_ms: u64,
     /// The result sent with the acknowledgement.
     pub result: Bytes,
@@ -55,7 +55,8 @@ impl Sub {
         }
     }
 
-    /// Stores a result or a progress report. Call after the range was settled.
+    /// Stores the result or progress that a consumer sent with a settle. Call after the range was
+    /// settled.
     pub(crate) fn report(&mut self, range: &SettleRange, value: &Bytes) {
         let position = range.first_position;
         if !self.keeps_status(position) {
@@ -70,7 +71,8 @@ impl Sub {
 }
 
 impl Naive {
-    /// At the end of an entry, timestamps the new message statuses and removes the expired ones.
+    /// At the end of a Raft entry, timestamps the new message statuses and removes the expired
+    /// ones.
     pub(crate) fn timestamp_statuses(&mut self) {
         let now_ms = self.now_ms;
         for sub in self

@@ -39,7 +39,7 @@ impl Sub {
         (self.queue, self.id)
     }
 
-    /// Adds an unscanned row for a new message.
+    /// Adds the subscription's state for a new message, marked as not scanned yet.
     pub(crate) fn add_row(&mut self, message: &Message) {
         self.rows.push(Row {
             position: self.before + self.rows.len() as u64 + 1,
@@ -70,7 +70,8 @@ impl Sub {
         });
     }
 
-    /// Scans a message. All earlier ones must be scanned already.
+    /// Takes a message into the subscription by giving it its initial delivery state. All earlier
+    /// messages must be scanned already.
     pub(crate) fn scan(&mut self, message: &Message, position: u64, is_wanted: bool, now_ms: u64) {
         let expires_ms = message.expires_ms();
         let at = if !is_wanted || !filter::matches_filter(self.filter.as_ref(), &message.content) {
@@ -93,7 +94,7 @@ impl Sub {
 }
 
 impl Queue {
-    /// Resolves a start to the first position to deliver.
+    /// Resolves a subscription's start setting to the first position to deliver.
     fn resolve_start(&self, start: &Start, now_ms: u64) -> Result<u64, Refusal> {
         let first = self.first_stored();
         let next = self.next_position();
@@ -119,8 +120,8 @@ impl Queue {
         }
     }
 
-    /// Rebuilds a subscription's rows, and scans from `start` as far as the real machine reports,
-    /// or to the end if the model runs alone.
+    /// Resets a subscription's delivery states, and scans the messages from `start` on: as far as
+    /// the real state machine reports, or to the end if the model runs alone.
     fn rescan_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
         self.messages
             .iter()
@@ -200,8 +201,8 @@ impl Queue {
 
 impl Sub {
     /// Moves consumers to the subscription's new id after a seek or purge, revoking their leases:
-    /// as far as the real machine reports, or all if the model runs alone. Returns the number of
-    /// steps replayed.
+    /// those that the real state machine reports, or all if the model runs alone. Returns how many
+    /// of its reports were used.
     pub(crate) fn migrate_consumers(
         &mut self,
         told: &mut Option<Vec<Step>>,
@@ -251,8 +252,9 @@ impl Naive {
             .collect()
     }
 
-    /// Moves a subscription's consumers to its new id: as many as the real machine reports, or all
-    /// if the model runs alone. Returns the number of steps replayed.
+    /// Moves a subscription's consumers to its new id after a seek or purge: those that the real
+    /// state machine reports, or all if the model runs alone. Returns how many of its reports were
+    /// used.
     pub(crate) fn migrate_sub_consumers(&mut self, queue: u64, sub: u32) -> usize {
         let mut told = self.told.take();
         let mut effects = Vec::new();
@@ -264,7 +266,8 @@ impl Naive {
         steps
     }
 
-    /// In a tick, continues to migrate and end consumers. Returns true if none remain.
+    /// In a tick, continues to move consumers after a seek or purge, and to end those of deleted
+    /// subscriptions. Returns true if none remain.
     pub(crate) fn continue_migrations(&mut self) -> bool {
         let is_left = |naive: &Self| {
             let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
@@ -272,8 +275,8 @@ impl Naive {
         };
         let some = is_left(self);
         let mut steps = self.end_reported_consumers();
-        // A reported step with an unknown subscription id belongs to a later command of the same
-        // entry.
+        // If the real state machine reports work for an unknown subscription id, that work belongs
+        // to a later command of the same Raft entry.
         while let Some(Step {
             queue,
             sub,
@@ -436,8 +439,8 @@ impl Naive {
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
         let position = queue.resolve_start(&command.to, now_ms)?;
-        // A consumer that has not migrated since the previous seek has no new leases, so its list
-        // of leases to revoke stays as it is.
+        // A consumer that is still being moved after the previous seek has no new leases, so its
+        // list of leases to revoke stays as it is.
         let mut following = old.following.clone();
         for consumer in &consumers {
             let held = || {

@@ -23,11 +23,12 @@ const LEASE_EXPIRED: &str = "lease expired";
 struct Due {
     time_ms: u64,
     kind: Kind,
-    /// 0 if the timer belongs to no queue.
+    /// The id of the namespace of the timer's queue. 0 means that the timer belongs to no queue.
     namespace: u32,
     queue: u64,
     sub: u32,
-    /// A message's position, the id of a producer, job or outbox, or a key's index.
+    /// What the timer concerns: a message's position, the id of a producer, job or outbox, or a KV
+    /// key's index.
     first: u64,
 }
 
@@ -150,8 +151,8 @@ impl Naive {
         due
     }
 
-    /// Replays the steps that the machine reports for its tick, and checks that they skip no
-    /// earlier timer.
+    /// Repeats the work that the real state machine reports for its tick, and checks that it
+    /// skipped no earlier timer.
     fn replay_tick(&mut self, due: Vec<Due>) {
         if take_step(&mut self.told, |step| step.kind == Kind::Tick).is_none() {
             self.record_mismatch("a tick does not say that it began".into());
@@ -202,7 +203,8 @@ impl Naive {
         {
             self.record_mismatch(format!("a tick did nothing, and {left:?} was due"));
         }
-        // Removed messages can no longer be scanned.
+        // Remove unneeded batches first, because the real state machine cannot scan messages that
+        // it has removed.
         self.queues
             .values_mut()
             .for_each(Queue::remove_unneeded_batches);
@@ -211,14 +213,15 @@ impl Naive {
             self.continue_scan(step);
             scans += 1;
         }
-        // A tick must advance some pending scan, unless the queues with such scans have expired in
-        // this tick.
+        // If subscriptions have unscanned messages, a tick must scan some, unless their queues
+        // expired in this tick.
         if scans == 0 && self.queues.values().any(|queue| behind.contains(&queue.id)) {
             self.record_mismatch("no subscription looked at what it had not seen".into());
         }
     }
 
-    /// Fires the timers that one step of the machine's tick covers. Returns how many are finished.
+    /// Fires the timers that `step`, a unit of work in the real state machine's tick, covers.
+    /// Returns how many are finished.
     fn replay_step(&mut self, step: Step, due: &[Due]) -> usize {
         let is_in = |one: &&Due| {
             (one.time_ms, one.kind, one.queue, one.sub)
@@ -258,8 +261,8 @@ impl Naive {
         some
     }
 
-    /// Removes the batches that exceed the retention's age limit, up to where the machine's `step`
-    /// stopped.
+    /// Removes the batches that exceed the retention's age limit, as far as the real state machine
+    /// got in `step`.
     fn expire_batches(&mut self, step: Step) {
         let Some(queue) = self
             .queues
@@ -276,7 +279,8 @@ impl Naive {
             .for_each(|wrong| self.record_mismatch(format!("{step:?}: {wrong}")));
     }
 
-    /// Continues the scan of a subscription that is behind.
+    /// Continues to scan the messages that a subscription has not examined yet, as far as `step`
+    /// reports.
     fn continue_scan(&mut self, step: Step) {
         self.check_scan_fairness((step.queue, step.sub));
         let now_ms = self.now_ms;
@@ -356,7 +360,8 @@ impl Naive {
                 queue.message(due.first).expiry_is_ahead && queue.subs.values().any(is_left)
             }),
             Kind::Retain => queue.is_some_and(|queue| {
-                // An earlier step of the tick may have finished the batch's last message.
+                // The batch may be gone, because earlier work in this tick may have finished its
+                // last message.
                 let mut within = queue
                     .batches
                     .iter()
@@ -542,7 +547,7 @@ impl Queue {
 }
 
 impl Sub {
-    /// A message's next timer, other than its expiry.
+    /// The next timer of a message in this subscription, other than its TTL expiry.
     fn due(&self, row: &Row) -> Option<Due> {
         let (time_ms, kind) = match row.at {
             At::Leased { deadline_ms, .. } => (deadline_ms, Kind::Lease),
@@ -563,8 +568,8 @@ impl Sub {
         })
     }
 
-    /// Expires a lease. If that requeues the message or parks its key, the later leases in its
-    /// domain expire too if they are due, and are revoked otherwise.
+    /// Expires a lease. If that requeues the message or parks its key, the leases of the messages
+    /// ordered after it expire too if they are due, and are revoked otherwise.
     fn expire_lease(
         &mut self,
         position: u64,

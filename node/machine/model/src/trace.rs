@@ -6,7 +6,8 @@ use crate::event::Event;
 use crate::naive::{At, Queue, Sub};
 
 impl Sub {
-    /// Records an event. Call before changing the message's state, except when a lease begins.
+    /// Records a trace event for a message. Call before changing the message's state, except when a
+    /// lease begins.
     pub(crate) fn trace(&mut self, position: u64, kind: EventKind, reason: &str) {
         let row = self.row(position);
         let (consumer, token, attempt) = match row.at {
@@ -28,7 +29,7 @@ impl Sub {
 }
 
 impl Queue {
-    /// Records an event that applies to all subscriptions.
+    /// Records a message's trace event that applies to all subscriptions.
     pub(crate) fn trace(&mut self, position: u64, kind: EventKind) {
         self.traced.push(Event::without_lease(position, kind));
     }

@@ -130,8 +130,8 @@ impl Naive {
         };
         for put in &command.put {
             fields::check_put(put)?;
-            // Skip the quota for the node's own writes: no generated test is long enough to use up
-            // the quota's reserve.
+            // The node's own KV writes skip the quota check: they may use a reserve above the
+            // quota, which no generated test is long enough to exhaust.
             done.versions.push(match command.quota_use {
                 0 => self.write_key(&command.namespace, put, is_continued(&put.key))?,
                 _ => self.put(&command.namespace, put, false, false)?,
@@ -250,7 +250,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Checks a precondition. Returns the actual state if it does not hold.
+    /// Checks one of a transaction's preconditions. Returns the actual state if it does not hold.
     fn unmet_precondition(
         &mut self,
         command: &Transact,
@@ -527,7 +527,7 @@ impl Naive {
         })
     }
 
-    /// Deletes the first key that expires at this time.
+    /// Deletes the first KV key that expires at `time_ms`.
     pub(crate) fn expire_key(&mut self, time_ms: u64) {
         let is_over = |kept: &Kept| kept.expires_ms == Some(time_ms);
         let over = self

@@ -17,7 +17,8 @@ const ALL: &str = "*";
 const ADMIN: i32 = 6;
 
 impl Naive {
-    /// Applies a command, unless its caller's user has changed since it was authorized.
+    /// Applies a command, unless the user who sent it has been modified since the command was
+    /// authorized.
     pub fn carry_out_for(&mut self, command: &Command) -> Option<Outcome> {
         let op = command.op.as_ref()?;
         (self.hint, self.undone) = self.hints.pop_front().unwrap_or_default();
@@ -42,7 +43,7 @@ impl Naive {
         Some(outcome)
     }
 
-    /// Whether an owner has one of these permissions on a queue or a subject.
+    /// Whether the user `owner` has any of these permissions on a queue or a subject.
     pub fn may(
         &self,
         owner: u64,
@@ -56,8 +57,8 @@ impl Naive {
             || known.any(|known| permits(&known.user.grants, namespace, any_of, resource, name))
     }
 
-    /// Like `may`, for the owner of an exchange or binding. A deleted user's last grants still
-    /// apply, as far as its heir (the user who deleted it) has the same permission.
+    /// Whether the owner of an exchange or binding has any of these permissions. A deleted owner's
+    /// last grants still apply, as far as the user who deleted it has the same permission.
     pub(crate) fn is_topology_owner_permitted(
         &self,
         owner: u64,
@@ -72,7 +73,8 @@ impl Naive {
         })
     }
 
-    /// Whether a binding's owner may consume its source, or the topics of its key.
+    /// Whether a binding's owner may consume from its source exchange, or from the topics that its
+    /// binding key matches.
     pub(crate) fn may_read_binding(&self, owner: u64, namespace: &str, binding: &Binding) -> bool {
         let covers_topics = |grant: &Grant| {
             [ALL, crate::partitions::plain(namespace)].contains(&grant.namespace.as_str())

@@ -112,7 +112,8 @@ fn validate_other_ops(op: &Op) -> Result<(), Refusal> {
             )
         }
         Op::Transact(one) => validate_transaction(one),
-        // The model does not copy rows between shards, so use the machine's own validation.
+        // The model does not copy rows between shards, so reuse the real state machine's validation
+        // for the commands of a shard split.
         Op::Import(_) | Op::EndSplit(_) => op.validate(),
         Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {
             partitions::validate(op)

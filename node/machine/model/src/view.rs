@@ -28,7 +28,7 @@ pub(crate) fn normalize_event(position: u64, given: &TraceEvent) -> Event {
     }
 }
 
-/// Formats a refusal without its wording.
+/// Formats a refusal without its human-readable text, which the model does not reproduce.
 fn format_refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Invalid { field, .. } => format!("invalid {field}"),
@@ -115,7 +115,7 @@ pub fn reply(outcome: &Outcome) -> String {
     }
 }
 
-/// Expands runs into single positions, each with its duplicate flag.
+/// Expands ranges of published positions into single positions, each with its duplicate flag.
 fn expand_positions(runs: &[PositionRun]) -> Vec<(u64, bool)> {
     let each = |run: &PositionRun| {
         let PositionRun {
@@ -123,13 +123,13 @@ fn expand_positions(runs: &[PositionRun]) -> Vec<(u64, bool)> {
             count,
             duplicate,
         } = *run;
-        // Relayed messages all have the position 0.
+        // Messages relayed to another partition all report position 0, so do not count up from it.
         (0..u64::from(count)).map(move |nth| (if first == 0 { 0 } else { first + nth }, duplicate))
     };
     runs.iter().flat_map(each).collect()
 }
 
-/// Splits a lease into one lease per message.
+/// Splits a lease on a range of messages into one lease per message.
 pub fn singles(lease: &Lease) -> Vec<Lease> {
     let single = |at: u32| Lease {
         first_position: lease.first_position + u64::from(at),
@@ -140,7 +140,8 @@ pub fn singles(lease: &Lease) -> Vec<Lease> {
     (0..lease.count).map(single).collect()
 }
 
-/// Expands and sorts effects. The tokens preserve the order of assignment.
+/// Normalizes effects for comparison: splits ranges into single messages, and sorts them. The lease
+/// tokens still show the order of assignment.
 pub fn effects(effects: &[Effect]) -> Vec<Effect> {
     let mut each: Vec<Effect> = Vec::new();
     for effect in effects {
@@ -165,7 +166,7 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
             Effect::Attached { .. } | Effect::Ended { .. } | Effect::KvChanged { .. } => {
                 each.push(*effect)
             }
-            // These effects only wake a reader, which then reads the state.
+            // Ignore these effects: they only wake a reader, which then reads the state.
             Effect::StatusChanged { .. } | Effect::InTransit | Effect::Moved => {}
         }
     }
@@ -173,7 +174,7 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
     each
 }
 
-/// Computes a subscription's statistics by counting its rows.
+/// Computes a subscription's statistics by counting its messages in each state.
 pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
     let count = |state: State| sub.open().filter(|row| state_of(sub, row) == state).count() as u64;
     let left = || {
@@ -225,7 +226,8 @@ pub fn state_of(sub: &Sub, row: &Row) -> State {
     }
 }
 
-/// The result of an unbounded peek. Without a state, it has all messages that are not done.
+/// What a peek without a page limit returns. Without a state filter, that is all messages that are
+/// not done.
 pub fn peek(
     naive: &Naive,
     (queue, sub): (&Queue, &Sub),
@@ -267,7 +269,7 @@ pub(crate) fn to_peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> P
     }
 }
 
-/// When the next tick is due, ignoring sweeps.
+/// When the next tick is due, ignoring garbage collection.
 pub fn next_deadline(naive: &Naive) -> Option<u64> {
     let subs = naive.queues.values().flat_map(|queue| queue.subs.values());
     let of_rows = subs.flat_map(Sub::open).filter_map(|row| match row.at {

@@ -16,9 +16,10 @@ use quorate_model::naive::Naive;
 
 use crate::{Entry, encode_entry};
 
-/// The most remedies to apply to one subscription. Histories have few messages.
+/// The most fixes to apply to one stalled subscription. It suffices because the generated histories
+/// have few messages.
 const REMEDIES_MAX: usize = 2000;
-/// The most ticks to wait for an obstacle to clear.
+/// The most ticks to wait for an obstacle to delivery to clear.
 const TICKS_MAX: usize = 2000;
 
 /// Empties every subscription of a state by following the advice of `explain`.
@@ -27,12 +28,12 @@ pub struct Drainer {
     clock_ms: u64,
     next_deadline_ms: Option<u64>,
     sessions: u8,
-    /// How often each obstacle was remedied.
+    /// How often each kind of obstacle that `explain` reported was fixed.
     pub met: BTreeMap<String, u64>,
 }
 
-/// The obstacles that the search must reach. The others are rare, and `tests/suite/explain.rs`
-/// covers them.
+/// The obstacles to delivery that the random histories must produce. The others are rare, and
+/// `tests/suite/explain.rs` covers them.
 pub const OBSTACLES: [&str; 12] = [
     "Paused",
     "NoConsumer",
@@ -86,7 +87,7 @@ impl Drainer {
             sessions: 100,
             met: BTreeMap::new(),
         };
-        // Lift all quotas, so that none rejects a remedy.
+        // Lift all quotas, so that none rejects a command that removes an obstacle to delivery.
         let (namespaces, _) =
             read::namespaces(&cured.store, "", 0).map_err(|error| error.to_string())?;
         for NamespaceInfo { name, revision, .. } in namespaces {

@@ -21,7 +21,7 @@ pub fn default_rules(queue: usize, sub: usize) -> Forward {
     }
 }
 
-/// Forward rules that target these queues for three of the four reasons to give up on a message.
+/// Forward rules to `queues`, for three of the four reasons to give up on a message.
 fn rules(queues: &[&str], share: usize) -> Forward {
     let to = |event: usize| match (share + event) % 4 {
         3 => String::new(),
@@ -54,7 +54,7 @@ pub fn updated(
     defect.forward(good, QUEUES[queue])
 }
 
-/// Counts what an entry forwarded.
+/// Counts the coverage cases for the messages that the last Raft entry forwarded.
 pub fn count(naive: &Naive, tally: &mut Tally) {
     for (on, problem) in &naive.forwarded {
         let case = match (on, *problem) {

@@ -45,7 +45,7 @@ use quorate_model::{compare, view};
 /// The number of histories that the coverage tests generate.
 const CASES_COUNTED: usize = 2000;
 
-/// The key prefix of a sweep for new retention bounds that its entry could not finish.
+/// The key prefix of the rows that mark unfinished background work to apply new retention limits.
 const RETENTION_SWEEP: [u8; 2] = [Table::Garbage as u8, 5];
 
 fn case_count() -> u32 {
@@ -130,7 +130,7 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
     })
 }
 
-/// Like [`entries`], with queue options and exchanges.
+/// Generates random Raft entries like [`entries`], but with queue options and exchanges.
 fn routed_entries() -> impl Strategy<Value = Vec<Entry>> {
     let options = prop::array::uniform3(topology::options());
     let routing = prop::collection::vec(topology::routing(), 0..40);
@@ -148,7 +148,8 @@ fn routed_entries() -> impl Strategy<Value = Vec<Entry>> {
     })
 }
 
-/// Adds limits and statuses to some entries.
+/// Adds rate limits, concurrency limits and message statuses to the commands of some generated
+/// entries.
 fn with_options(entries: BoxedStrategy<Vec<Entry>>) -> impl Strategy<Value = Vec<Entry>> {
     let first = [(0, 0), (1, 0), (2, 0), (2, 1)].map(|place| options::set_options(Just(place)));
     let more = prop::collection::vec(prop::collection::vec(options::op(), 0..4), 0..40);
@@ -185,8 +186,8 @@ fn upgrade() -> impl Strategy<Value = Upgrade> {
     })
 }
 
-/// Encodes an entry, with the batches of two thirds of the valid commands compressed. The model
-/// always gets them plain.
+/// Encodes a Raft entry, compressing the message batches in two thirds of the valid commands. The
+/// model always gets them uncompressed.
 fn encode_entry(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
     let commands = (clock_ms..).zip(ops).map(|(nth, op)| {
         let mut command = Measured::of(op.clone()).expect("it is short");
@@ -205,7 +206,7 @@ fn encode_entry(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
     Batch::pack(version, clock_ms, commands.collect())
 }
 
-/// Whether a step of background work is done after an entry's commands.
+/// Whether this background work runs after a Raft entry's commands.
 fn is_after_commands(step: &Step) -> bool {
     matches!(
         step.kind,
@@ -220,11 +221,13 @@ type Tally = BTreeMap<&'static str, u64>;
 struct Machine {
     store: MemoryStore,
     replica: MemoryStore,
-    /// The row budget of an entry. Work beyond it is deferred.
+    /// How many storage rows one Raft entry may touch. Work beyond that is deferred to later
+    /// entries.
     rows_max: u64,
     /// Whether entries may defer work: the budget is small, or an entry has exhausted it.
     defers_work: bool,
-    /// Set once the machine does something that the model cannot follow. This ends the history.
+    /// Set once the state machine does something that the reference model cannot reproduce. The
+    /// test then stops comparing this history.
     is_beyond_model: bool,
     upgrade: Upgrade,
 }
@@ -245,7 +248,8 @@ impl Machine {
                 "it is {invalid:?}, and the model says {expected:?}"
             ));
         }
-        // If there are two reasons to reject it, the precheck may report the other one.
+        // If there are two reasons to reject the command, the precheck may report a different one
+        // than the model.
         match foreseen {
             Some(refusal) if expected.is_ok() => {
                 Err(format!("foreseen was {refusal:?}, and it is {expected:?}"))
@@ -274,9 +278,9 @@ impl Machine {
         }
     }
 
-    /// Whether the model needs to know which background work the machine did for this command. With
-    /// a full budget the machine finishes all work, so only ticks and publishes, which may share a
-    /// chunk, need them.
+    /// Whether the model must be told which background work the state machine did for this command.
+    /// With a full budget all work finishes, so only ticks and publishes, which may share a stored
+    /// chunk, need that.
     fn needs_steps(&self, op: &Op) -> bool {
         matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.defers_work
     }
@@ -332,7 +336,7 @@ impl Machine {
     }
 
     /// The background work that follows an entry's commands, such as forwarding and assigning
-    /// leases. `None` if the budget covers everything, so that the model needs no hint.
+    /// leases. `None` if the budget covers everything, so that the model needs no report of it.
     fn steps_after_commands(&self, clock_ms: u64, ops: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(
@@ -352,7 +356,7 @@ impl Machine {
         }))
     }
 
-    /// Applies an entry and compares the result with the model.
+    /// Applies a Raft entry to the state machine, and compares the result with the model's.
     fn entry(
         &mut self,
         bytes: &Bytes,
@@ -362,8 +366,8 @@ impl Machine {
     ) -> Result<(), String> {
         let applied = apply_within(&mut self.store, bytes, self.rows_max)
             .map_err(|error| format!("the machine failed: {error}"))?;
-        // The model applies new retention bounds at once. `suite/retain.rs` tests a sweep that
-        // takes several entries.
+        // End the comparison if the state machine needs several entries to apply new retention
+        // limits, because the model applies them at once. `suite/retain.rs` covers that case.
         self.is_beyond_model = self
             .store
             .rows()
@@ -415,7 +419,7 @@ fn report_failure(problem: String) -> TestCaseError {
     TestCaseError::fail(problem)
 }
 
-/// Applies entries to the model, and to the machine if one is given.
+/// Applies Raft entries to the reference model, and to the real state machine if one is given.
 fn run(
     entries: Vec<Entry>,
     mut machine: Option<Machine>,
@@ -423,8 +427,8 @@ fn run(
 ) -> Result<(), TestCaseError> {
     let mut naive = Naive::default();
     let mut names = rules::HighWaterMarks::default();
-    // Without a machine, give some histories a small budget, so that fan-outs still span several
-    // entries.
+    // When the model runs alone, give some histories a small work budget, so that fan-outs still
+    // span several Raft entries.
     naive.entry_rows = entries.len().is_multiple_of(4).then_some(ROWS_PER_COPY);
     let mut clock_ms = 1_000_000u64;
     for entry in entries {
@@ -441,8 +445,8 @@ fn run(
         naive.begin(version, clock_ms);
         naive.told = None;
         if let Some(machine) = &mut machine {
-            // Dropping excess ready messages has a smaller budget than the entry, so queues can
-            // remain marked as over their limit.
+            // Dropping excess ready messages has its own smaller budget, so that work may be
+            // deferred even if the Raft entry's budget is not used up.
             machine.defers_work |= !naive.over_limit().is_empty();
         }
         let mut ops: Vec<Op> = Vec::new();
@@ -534,8 +538,8 @@ proptest! {
         run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), Upgrade::NONE)), &mut Tally::new())?;
     }
 
-    /// With a tiny budget, entries defer most of their work. Ordering, statistics and replies must
-    /// match a model that does the same amount.
+    /// With a tiny work budget, Raft entries defer most of their work. Ordering, statistics and
+    /// replies must match a model that does the same amount.
     #[test]
     fn state_machine_with_a_small_work_budget_matches_the_model(entries in entries(), rows_max in 1u64..400, upgrade in upgrade()) {
         run(entries, Some(Machine::with(rows_max, upgrade)), &mut Tally::new())?;
@@ -551,7 +555,7 @@ proptest! {
     }
 }
 
-/// Each obstacle must occur in a fixed set of histories.
+/// The histories from a fixed seed must produce each listed obstacle to delivery.
 #[test]
 #[ignore = "full tier: slow"]
 fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_stall() {
@@ -631,13 +635,13 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         "Mark",
         "TrimLog",
     ];
-    // These need a cluster of several states, which `suite/catalogue.rs` compares with the model.
+    // These operations need several shards, so `suite/catalogue.rs` compares them with the model.
     let catalogue = [
         "PutLayout",
         "PlaceNamespace",
         "ClosePlacement",
         "SyncCatalogue",
-        // The simulator compares these with the model.
+        // The simulator compares these shard split operations with the model.
         "Import",
         "EndSplit",
     ];

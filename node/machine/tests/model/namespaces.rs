@@ -79,8 +79,8 @@ pub fn into_namespace(mut op: Op) -> Op {
         Op::Reschedule(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Unpark(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Transact(one) => {
-            // Drop the requirements, settles and joins. They name the default namespace's queues,
-            // and would make nearly all transactions in `shop` fail.
+            // Drop the transaction's preconditions, settles, fan-ins and events. They name the
+            // default namespace's queues, and would make nearly all transactions in `shop` fail.
             if let [only] = &one.publish[..]
                 && parts(&only.queue).0 == "shop"
             {

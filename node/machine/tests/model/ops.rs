@@ -179,12 +179,12 @@ pub fn op() -> impl Strategy<Value = Input> {
         1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Input::RecordAudit { act, long }),
         6 => namespaces::namespace_change().prop_map(Input::PutNamespace),
         1 => (0u32..=FORMAT_VERSION).prop_map(|to| Input::RaiseVersion { to }),
-        // The new epoch sometimes starts below the numbers already in use.
+        // The first number after the simulated data loss is sometimes below those already in use.
         1 => (0u64..60).prop_map(|numbers_from| Input::BeginEpoch { numbers_from }),
     ]
 }
 
-/// A tick, and a settle in which one consumer fails all its leases.
+/// Generates a tick, and a settle in which one consumer retries all its leased messages.
 pub fn failing() -> impl Strategy<Value = Vec<Input>> {
     (0usize..256).prop_map(|consumer| {
         vec![
@@ -353,7 +353,7 @@ fn attach(session: u8, place: Place, credit: u32) -> Op {
         credit,
         session_timeout_ms: 5000,
         name: format!("worker {session}"),
-        // The byte credit is the default, or enough for one message or for a few.
+        // Vary the byte credit: the default, or enough for one message or for a few.
         credit_bytes: [0, 1, 40, 200][usize::from(session) % 4],
         ..Attach::default()
     })
@@ -452,7 +452,7 @@ impl Input {
         }
     }
 
-    /// Resolves an input that concerns a consumer session.
+    /// Turns a generated input for a consumer session into a command, using the model's state.
     fn resolve_consumer_op(&self, naive: &Naive) -> Op {
         let consumer = |share: usize| {
             let all: Vec<(u64, u64)> = naive

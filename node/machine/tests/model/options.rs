@@ -16,11 +16,12 @@ use crate::{publish, settle, transact};
 /// A modification applied to the command that another input generates.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// Turns a pause into a change of that subscription's options.
+    /// Replaces a generated pause command with one that sets these options on the same
+    /// subscription.
     Options(SubOptions),
     /// Gives each message an id, and one of three tenants.
     Identified(u8),
-    /// Adds results, progress and stack traces.
+    /// Adds results, progress reports and stack traces to a generated settle.
     Reported,
     /// Cancels an unfinished message, by its id if it has one.
     Cancelled(u8),

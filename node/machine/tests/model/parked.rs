@@ -8,11 +8,11 @@ use crate::ops::{Place, QUEUES, find, namespace, pick_by_share, sub_name};
 use crate::publish::KEYS;
 use crate::settings::Filtered;
 
-/// Selects parked messages.
+/// How a generated redrive or discard selects parked messages.
 #[derive(Clone, Copy, Debug)]
 pub enum Selection {
     All,
-    /// All with the key of the picked message.
+    /// All parked messages with the same key as a randomly picked one.
     Key,
     One,
     Before,
@@ -59,8 +59,8 @@ pub fn when() -> impl Strategy<Value = When> {
     ]
 }
 
-/// A redrive or discard. It usually targets a subscription that has parked messages, searching from
-/// `place`.
+/// Builds a redrive or discard command. It usually targets a subscription that has parked messages,
+/// searching from the subscription at `place`.
 pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, selection: Selection) -> Op {
     let parked_at = |place: Place| match find(naive, place) {
         Some((_, sub)) => sub.open().filter(|row| sub.is_parked(row)).collect(),

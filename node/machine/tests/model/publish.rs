@@ -101,7 +101,7 @@ pub fn publish_input() -> impl Strategy<Value = PublishInput> {
         1 => Just(Twist::Prioritised),
     ];
     let acks = prop_oneof![4 => Just(0u64), 1 => 1u64..5];
-    // Batches of plain messages take the machine's fast path.
+    // Also generate batches of plain messages, which take the state machine's fast path.
     let plain = MessageSpec {
         id: Id::None,
         key: 0,

@@ -13,7 +13,7 @@ use crate::tally::add;
 /// defaults.
 pub type RetainChoice = Option<Retain>;
 
-/// Limits that are low enough to evict messages.
+/// Generates retention limits that are low enough to evict messages.
 fn retention_limits() -> impl Strategy<Value = Retain> {
     let none = Retain::default();
     prop_oneof![
@@ -101,7 +101,7 @@ impl QueueBefore {
         Self(queue.clone())
     }
 
-    /// Counts the retention cases that a command caused.
+    /// Counts the test coverage cases for retention that a command reached.
     pub fn count(
         &self,
         naive: &Naive,
@@ -193,7 +193,7 @@ fn dropped_count(queue: &Queue) -> u64 {
     queue.subs.values().map(|sub| sub.counts.dropped).sum()
 }
 
-/// Counts the retention cases in a queue's state after an entry.
+/// Counts the test coverage cases for retention that a queue's state shows after a Raft entry.
 pub fn count_state(queue: &Queue, tally: &mut Tally) {
     let is_done = |position: u64| {
         queue

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use quorate_machine::command::Order;
 use quorate_model::naive::{At, Consumer, Naive, Queue, Row, Sub};
 
-/// The highest position and token issued under each name, kept even after its deletion.
+/// The highest position and lease token issued under each queue or subscription name, kept even
+/// after its deletion.
 #[derive(Default)]
 pub struct HighWaterMarks {
     positions: BTreeMap<String, u64>,

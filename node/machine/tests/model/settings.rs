@@ -15,7 +15,7 @@ pub enum Defect {
     Forward(usize),
     Name,
     Namespace,
-    /// Leaves a field at zero to mean its default. This is valid.
+    /// Leaves a field at zero, which selects its default and so is valid.
     Defaults,
 }
 
@@ -65,8 +65,8 @@ fn build(
     }
 }
 
-/// The subscription settings to draw from. The first four have order `none`, the next four `total`,
-/// and the next eight `key`. The last four limit the lag.
+/// The subscription settings that tests choose from. The first four have order `none`, the next
+/// four `total`, and the next eight `key`. The last four limit the lag.
 fn settings_presets() -> Vec<Settings> {
     use OnExhausted::{Block, Discard, Park, ParkKey, Unspecified};
     vec![
@@ -131,7 +131,8 @@ pub fn shape(at: usize) -> Settings {
     shapes[at % shapes.len()]
 }
 
-/// Picks settings with this order, because an update cannot change it.
+/// Picks preset subscription settings that have this order, because an update cannot change the
+/// order.
 pub fn shape_of(order: Order, at: usize) -> Settings {
     let is_same =
         |shape: &Settings| shape.order() == order || (shape.order == 0 && order == Order::None);

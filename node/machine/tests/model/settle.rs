@@ -10,20 +10,21 @@ use crate::ops::pick_by_share;
 /// long.
 const REASONS: [&str; 4] = ["no luck", "out of order", "", "x"];
 
-/// Selects the messages that are settled along with the first.
+/// Which further leases a generated settle covers, besides its first.
 #[derive(Clone, Copy, Debug)]
 enum Extent {
-    /// Consecutive positions and tokens, as one range.
+    /// The following leases with consecutive positions and tokens, sent as one range.
     Range,
-    /// Consecutive positions and tokens, as one range each.
+    /// The following leases with consecutive positions and tokens, each sent as its own range.
     Singly,
-    /// The consumer's following leases, as one range each.
+    /// The consumer's following leases, each sent as its own range.
     Held,
 }
 
 #[derive(Clone, Debug)]
 pub struct Pick {
-    /// Selects the first lease, in 256ths of the consumer's leases.
+    /// Picks the first lease to settle: the one `start / 256` of the way through the consumer's
+    /// leases.
     start: u8,
     count: u64,
     outcome: i32,
@@ -83,7 +84,8 @@ pub fn sub_of(naive: &Naive, consumer: u64) -> Option<&Sub> {
     queue.subs.values().find(|sub| sub.id == row.sub)
 }
 
-/// A settle, usually by a consumer that holds leases and otherwise by `anyone`.
+/// Builds a settle command, usually for a consumer that holds leases and otherwise for the consumer
+/// id `anyone`.
 pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Op {
     let holds = |id: &u64| sub_of(naive, *id).is_some_and(|sub| !sub.held(*id).is_empty());
     let holders: Vec<u64> = naive.consumers.keys().copied().filter(holds).collect();

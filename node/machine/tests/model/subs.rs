@@ -21,9 +21,11 @@ pub enum Begin {
     Earliest,
     Unspecified,
     Latest,
-    /// A position in the stored range or just outside it, in 256ths.
+    /// A position in the stored range or just outside it. The value divided by 256 says how far
+    /// along.
     Position(u8),
-    /// The publish time of a message, selected in 256ths, plus an offset in milliseconds.
+    /// The publish time of a message, plus an offset in milliseconds. The first value divided by
+    /// 256 says how far along the queue the message is.
     Time(u8, i64),
     Unknown,
 }
@@ -52,8 +54,9 @@ pub fn revision() -> impl Strategy<Value = Revision> {
 }
 
 impl Begin {
-    /// Resolves this choice to a start. While the machine may still store obsolete messages that
-    /// the model cannot know of, the start is `Latest`, where they make no difference.
+    /// Turns this choice into a subscription's start position. Uses `Latest` while the state
+    /// machine may still store obsolete messages unknown to the model, because they do not affect
+    /// that start.
     fn start(self, queue: Option<&Queue>) -> Start {
         let of = |kind: StartKind, at| Start {
             kind: kind.into(),
@@ -150,9 +153,9 @@ pub fn update_queue(
 ) -> Op {
     let known = naive.queues.get(QUEUES[queue]);
     let revision = revision.of(known.map(|row| row.revision));
-    // A queue that had priorities mostly keeps them.
+    // Usually keep priorities enabled for the queue that started with them.
     let priorities = priorities || (queue == 0 && ttl_ms % 4 != 3);
-    // Sometimes add a limit. Later updates usually remove it again.
+    // Sometimes add a length or byte limit. Later updates usually remove it again.
     let (max_length, max_bytes) = match ttl_ms % 7 {
         1 | 4 => (4 + ttl_ms % 9, 0),
         2 => (0, 60 + ttl_ms % 200),

@@ -77,8 +77,8 @@ fn reply_case(reply: &Reply) -> &'static str {
             match (is_duplicate.contains(&true), is_duplicate.contains(&false)) {
                 (false, _) => "new messages",
                 (true, false) => "known messages",
-                // Duplicates by sequence number form a prefix, so a later duplicate was detected by
-                // its id.
+                // Duplicates detected by sequence number always come first in a batch, so one that
+                // follows a new message was detected by its id.
                 _ if is_duplicate.windows(2).any(|pair| !pair[0] && pair[1]) => "known by an id",
                 _ => "messages known in part",
             }
@@ -440,7 +440,7 @@ fn count_transition(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     );
 }
 
-/// Counts the coverage cases shown by an entry's effects and by the state after it.
+/// Counts the coverage cases shown by a Raft entry's effects and by the state after it.
 pub fn count(naive: &Naive, tally: &mut Tally) {
     for effect in &naive.effects {
         let case = match effect {

@@ -63,12 +63,13 @@ pub enum Twist {
     /// Queue options, with a message limit, a byte limit, and whether a full queue rejects
     /// publishes.
     Options(QueueOptions, (u64, u64, bool)),
-    /// A role, a priority, whether the consumer discards what it parks, and whether it attaches
-    /// once.
+    /// A consumer's role, its priority, whether it discards the messages that it parks, and whether
+    /// it attaches with the `once` flag.
     Role(i32, i32, bool, bool),
     /// Replaces the options of an existing queue.
     Replace(Box<Twist>),
-    /// Exchanges and routing keys, assigned to the messages in rotation, and a `Tolerance`.
+    /// Publishes through these exchanges and routing keys, assigned to the messages in rotation.
+    /// The number is the `Tolerance` for rejections.
     Via(Vec<(String, Vec<&'static str>)>, i32),
 }
 
@@ -117,8 +118,8 @@ pub fn options() -> impl Strategy<Value = Twist> {
         .prop_map(
             |(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter, newer)| {
                 let (ready_limit, limits, single_active, normal_priority) = newer;
-                // Queues with priorities drop unroutable dead letters, as AMQP queues do by
-                // default.
+                // Label the queues with priorities as AMQP queues, which by default drop unroutable
+                // dead letters.
                 let amqp = Label {
                     name: "amqp.durable".into(),
                     value: "true".into(),

@@ -22,12 +22,13 @@ pub struct TransactInput {
     acks: u64,
     require: Vec<Requirement>,
     settle: Vec<(u8, Pick)>,
-    /// Each batch, and whether it is routed by subject.
+    /// The batches to publish, each with a flag: whether it is routed by subject.
     publish: Vec<(bool, PublishInput)>,
     put: Vec<KvWrite>,
-    /// Picks a delayed message in 256ths, with an offset to its position and the `if_delayed` flag.
+    /// Delayed messages to cancel: a random byte that picks one, an offset to its position, and the
+    /// `if_delayed` flag.
     cancel: Vec<(u8, u64, bool)>,
-    /// Picks a parked message in 256ths, with an offset to its position.
+    /// Parked messages to take: a random byte that picks one, and an offset to its position.
     take_parked: Vec<(u8, u64)>,
     joins: Vec<Join>,
 }
@@ -162,8 +163,8 @@ fn pick_lease(naive: &Naive, share: u8) -> Option<(String, String, u64, u64)> {
     pick_by_share(&held, share.into()).cloned()
 }
 
-/// Cancels a delayed message, by its id if it has one. A nonzero `off` targets a later position
-/// instead.
+/// Builds the cancellation of a delayed message, by its id if it has one. A nonzero `off` targets a
+/// later position instead.
 fn pick_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel {
     let mut found = Vec::new();
     for (name, queue) in &naive.queues {
@@ -202,7 +203,8 @@ fn pick_delayed(naive: &Naive, share: u8, off: u64, if_delayed: bool) -> Cancel 
     }
 }
 
-/// Takes a parked message. A nonzero `off` targets a later position instead.
+/// Builds a transaction's request to take a parked message. A nonzero `off` targets a later
+/// position instead.
 fn pick_parked(naive: &Naive, share: u8, off: u64) -> TakeParked {
     let mut found = Vec::new();
     for (queue_name, queue) in &naive.queues {

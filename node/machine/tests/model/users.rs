@@ -64,7 +64,7 @@ fn user_of_shape(shape: usize) -> User {
             grants: vec![admin()],
             ..User::default()
         },
-        // Its only credential expires.
+        // A user whose only credential expires.
         2 => User {
             tokens: vec![token("a", 9)],
             grants: vec![admin()],

@@ -1,5 +1,5 @@
-//! Tests that commands batched in one entry share rows and return the same results as unbatched
-//! ones.
+//! Tests that commands batched in one Raft entry share storage rows and return the same results as
+//! unbatched ones.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -116,7 +116,8 @@ pub fn ack_and_publish(seq: u64, got: Delivery) -> Transact {
     }
 }
 
-/// An entry for the golden files, with grouped messages and a shared chunk.
+/// A sample Raft entry for the golden files, whose publishes are grouped and share one stored
+/// chunk.
 pub fn sample_ops(version: u32) -> Bytes {
     let part = |key: &str| publish_to("joined", [key.to_owned()]);
     let transact = Transact {
@@ -143,15 +144,15 @@ fn leased_at(position: u64) -> Delivery {
     }
 }
 
-/// The machine, checked against the model after each entry.
+/// The state machine and the reference model, which are compared after each Raft entry.
 struct Both {
     store: MemoryStore,
     naive: Naive,
 }
 
 impl Both {
-    /// Positions 1 to 12 of `jobs` are leased under the same tokens, 8 more wait, and there is no
-    /// credit.
+    /// Creates a state in which positions 1 to 12 of `jobs` are leased with tokens 1 to 12, 8 more
+    /// messages wait, and no consumer has credit left.
     fn new(order: Order) -> Self {
         let mut both = Self {
             store: MemoryStore::new(),
@@ -203,7 +204,7 @@ impl Both {
     }
 }
 
-/// Mostly plain commands, which compete for leases, sequence numbers and keys.
+/// Generates mostly simple commands that conflict over leases, sequence numbers and KV keys.
 fn command() -> impl Strategy<Value = Op> {
     let outcome = prop_oneof![12 => Just(Outcome::Ack), 1 => Just(Outcome::Release), 1 => Just(Outcome::Extend)];
     let lease = (1u64..14, 1u32..3, prop::bool::weighted(0.05), outcome).prop_map(

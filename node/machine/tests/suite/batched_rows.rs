@@ -60,7 +60,7 @@ impl Store for Counting<'_> {
     }
 }
 
-/// A producer and consumers, each of whose requests is an entry of its own.
+/// A workload of one producer and several consumers, in which each request is its own Raft entry.
 struct Load {
     world: World,
     version: u32,
@@ -72,8 +72,8 @@ struct Load {
 }
 
 impl Load {
-    /// Consumers have no credit to spare, so a message is published, leased and settled in three
-    /// entries.
+    /// Sets up consumers without spare credit, so that publishing, leasing and settling a message
+    /// take three separate Raft entries.
     fn new(version: u32, order: Order, key: fn(u64) -> String) -> Self {
         let mut load = Self {
             world: World::new(),
@@ -236,8 +236,8 @@ fn per_key_state_migrates_to_paged_storage_while_log_entry_versions_are_mixed() 
     assert!(lane_rows(&load) < 30, "{}", lane_rows(&load));
 }
 
-/// With random keys, a tenth of the messages wait behind another of their key, which splits the
-/// stored ranges around them.
+/// With random keys, a tenth of the messages wait behind an earlier one with the same key. Each
+/// splits a stored range of positions, which costs extra rows.
 #[test]
 fn message_with_a_random_key_accesses_at_most_5_storage_rows_on_average() {
     let random = |number: u64| {

@@ -79,7 +79,8 @@ impl Both {
         })
     }
 
-    /// Advances time until every outbox is due, including those that an exchange fills as a result.
+    /// Advances time until every waiting forwarded copy has been retried, including those that an
+    /// exchange creates as a result.
     pub fn wait(&mut self) {
         for _ in 0..2 {
             self.time_ms += OUTBOX_RETRY_MS_MAX;

@@ -13,11 +13,12 @@ use quorate_machine::reply::Reply;
 use quorate_machine::work::Kind;
 use quorate_machine::{MemoryStore, read};
 
-/// An entry finishes its current piece of work when its budget runs out, so it may exceed the
-/// budget.
+/// The most storage rows that a Raft entry may touch. It exceeds the budget, because an entry
+/// finishes its current piece of work.
 const ROWS_MAX: u64 = ENTRY_ROWS + ENTRY_ROWS / 2;
 const BATCH: u64 = 4096;
-/// With several leases allowed per key, a consumer holds at most 1024 messages.
+/// Several consumers are needed, because each holds at most 1024 messages when a key may have
+/// several leases.
 const CONSUMERS: u8 = 24;
 
 fn key_order_settings() -> Settings {
@@ -322,8 +323,8 @@ fn timers_fire_in_deadline_order_across_log_entries() {
     assert_ne!(world.store, MemoryStore::new());
 }
 
-/// A detached consumer's leases may be released over several entries. Until then, no consumer gets
-/// more messages of those keys, least of all the detached one.
+/// A detached consumer's leases may be released over several Raft entries. Until then, no consumer
+/// gets more messages of those keys, including the detached one.
 #[test]
 fn detached_consumer_gets_no_more_messages_for_its_keys() {
     let mut world = World {

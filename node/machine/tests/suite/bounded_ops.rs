@@ -18,8 +18,8 @@ use quorate_machine::limits::{
 };
 use quorate_machine::message::{Message, attributes};
 
-/// The most rows that an entry may touch: its budget, plus the longest batch that it has begun to
-/// delete.
+/// The most storage rows that a Raft entry may touch: its budget, plus the longest batch that it
+/// has begun to delete.
 pub const ROWS_MAX: u64 = 30_000;
 /// The most rows that a command other than a tick may touch.
 const COMMAND_ROWS: u64 = 17_000;
@@ -356,7 +356,8 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
     }
 }
 
-/// Trace sizes: disabled, and small enough that there are always events to evict.
+/// The message trace size limits to test: disabled, and so small that there are always events to
+/// evict.
 const TRACES: [u64; 2] = [0, 64 * 1024];
 
 #[test]

@@ -28,9 +28,9 @@ const MANY_ROWS: u64 = 10_500;
 /// The most rows that message tracing adds to an entry.
 const TRACE_ROWS: u64 = 500;
 
-/// Applies each case to a copy of its state, followed by the ticks that it causes. For every entry,
-/// calls `each` with the case's name, whether it is a tick, its row count, its row limit and its
-/// duration.
+/// Applies each worst case to a copy of its state, followed by the ticks that it causes. For every
+/// Raft entry, calls `each` with the case's name, whether it is a tick, its row count, its row
+/// limit and its duration.
 fn apply_all(
     worlds: &Worlds,
     clock: Clock,

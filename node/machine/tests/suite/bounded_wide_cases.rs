@@ -334,8 +334,8 @@ fn routed_publish(subject: &str, messages: u64) -> Op {
     })
 }
 
-/// Like [`routed_publish`], plus the maximum number of KV writes of the maximum size. They
-/// overwrite each other, because reading the old values counts too.
+/// A transaction like [`routed_publish`], plus the maximum number of KV writes of the maximum size.
+/// They overwrite each other, because reading the old values costs work too.
 fn routed_and_put(subject: &str, messages: u64) -> Op {
     let Op::Transact(transact) = routed_publish(subject, messages) else {
         unreachable!()

@@ -71,7 +71,7 @@ fn create_with_codec(name: &str, compression: Compression) -> Op {
     .into()
 }
 
-/// The entry that a leader with this state would propose.
+/// The Raft entry that a leader with this state would propose for `ops`.
 fn proposed_entry(store: &MemoryStore, ops: impl IntoIterator<Item = Op>) -> Bytes {
     let commands = ops.into_iter().map(|op| {
         let mut command = Measured::of(op).expect("it is short");

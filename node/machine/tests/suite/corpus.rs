@@ -34,7 +34,7 @@ fn fuzz_corpus_entries_preserve_invariants() {
     }
 }
 
-/// The input `held-by-nobody` guards against a tick that loops forever on one row.
+/// The fuzz input `held-by-nobody` is a regression test for a tick that looped forever on one row.
 #[test]
 fn applying_a_log_entry_to_corrupt_snapshots_from_the_fuzz_corpus_does_not_panic() {
     let inputs = corpus_inputs("snapshot");

@@ -265,8 +265,8 @@ fn closing_a_session_deletes_its_state() {
     assert_eq!(world.run(close(epoch)), Ok(Reply::Done));
     assert_eq!(world.run(close(epoch)), Err(Refusal::UnknownProducer));
     world.tick();
-    // Only the message's chunk and body rows remain. The last producer id is in a row that already
-    // existed.
+    // The expired producer session leaves no row, so only the message's chunk and body rows were
+    // added. The last producer id is kept in a row that already existed.
     assert_eq!(world.store.len(), queue_alone + 2);
 }
 

@@ -1,4 +1,5 @@
-//! Tests publishes that reach more queues than one entry can serve, and bodies that queues share.
+//! Tests publishes that reach more queues than one Raft entry can serve, and bodies that queues
+//! share.
 
 use std::assert_matches;
 

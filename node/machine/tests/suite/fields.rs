@@ -47,7 +47,8 @@ fn extract_fields(source: &str) -> BTreeSet<String> {
     found
 }
 
-/// The fields that the table of operations generates.
+/// The protobuf fields that are generated from the table of operations, and so do not appear in the
+/// source.
 fn operation_fields() -> Vec<String> {
     let tags: Vec<String> = Op::ALL.iter().map(|(tag, _)| tag.to_string()).collect();
     let list = format!(

@@ -47,7 +47,7 @@ fn create(world: &mut World, name: &str, forward: Forward, queue: QueueSettings)
         .expect("the name is free, and so are the queues that it names");
 }
 
-/// `jobs` forwards everything to `dead`.
+/// Creates a state in which the queue `jobs` forwards every message that it gives up on to `dead`.
 fn world(jobs: QueueSettings, dead: QueueSettings) -> World {
     let mut world = World::new();
     create(&mut world, "dead", Forward::default(), dead);
@@ -426,8 +426,8 @@ fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
         ..Default::default()
     };
     let mut world = world(queue, QueueSettings::default());
-    // With this budget an entry forwards few copies, but still drops as many messages as it
-    // publishes.
+    // With this work budget, a Raft entry forwards few copies, but still drops as many messages as
+    // it publishes.
     world.unchecked = true;
     world.rows_max = Some(300);
     world.version = Some(5);

@@ -44,7 +44,7 @@ fn golden_entries_cover_every_operation() {
     );
 }
 
-/// Entries that leave a row in every table.
+/// Sample Raft entries of this format version, which together leave a row in every table.
 fn entries(version: u32) -> Vec<Bytes> {
     let batch = |time_ms, commands| {
         Batch {

@@ -345,8 +345,8 @@ pub fn publish_varied_messages() -> Vec<Op> {
     ]
 }
 
-/// Leaves a parked key, a key whose consumer may get more of it, and an individually parked
-/// message.
+/// Commands that leave a parked key, a key whose consumer may lease more of its messages, and an
+/// individually parked message.
 pub fn park_messages() -> Vec<Op> {
     let at = |position, token| Delivery {
         consumer: 4,
@@ -443,7 +443,8 @@ pub fn modify_queues() -> Vec<Op> {
     ]
 }
 
-/// A transaction that parks a message, takes it out again, and would cancel it if it were delayed.
+/// A transaction that parks a message, removes it from the parked messages, and would cancel it if
+/// it were delayed.
 pub fn take_parked_transaction() -> Op {
     let queue = || "strict".to_owned();
     let subscription = "default".to_owned();

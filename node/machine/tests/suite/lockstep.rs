@@ -7,7 +7,8 @@ use quorate_model::compare;
 use quorate_model::hints::Hints;
 use quorate_model::naive::Naive;
 
-/// Returns the reply to the first command.
+/// Applies a Raft entry to the state machine and the model, and compares them. Returns the reply to
+/// the first command.
 pub fn lockstep(store: &mut MemoryStore, naive: &mut Naive, batch: &Batch) -> Outcome {
     let applied = apply(store, &batch.encode()).expect("memory works");
     follow(store, naive, batch, &applied);
@@ -15,7 +16,7 @@ pub fn lockstep(store: &mut MemoryStore, naive: &mut Naive, batch: &Batch) -> Ou
     applied.replies[0].clone()
 }
 
-/// Lets the model follow an entry that the machine has applied.
+/// Applies to the reference model a Raft entry that the state machine has already applied.
 pub fn follow(store: &MemoryStore, naive: &mut Naive, batch: &Batch, applied: &Applied) {
     let expected = naive.follow_with(batch, &Hints::of(applied));
     compare::answers(applied, &expected, naive).expect("the model answers the same");

@@ -1,5 +1,5 @@
 //! Tests that dead letters and forwarded copies wait at their source until their target accepts
-//! them. The reference model follows every entry.
+//! them. The reference model checks every Raft entry.
 
 use std::assert_matches;
 
@@ -34,7 +34,7 @@ impl Both {
         });
     }
 
-    /// Pending, forwarded and dropped copies of `jobs`.
+    /// How many copies of messages from `jobs` are pending, forwarded and dropped.
     pub fn counts(&self) -> [u64; 3] {
         let Stat {
             pending_copies,
@@ -115,7 +115,7 @@ pub fn declare(name: &str, exchange: &str, labels: &[(&str, &str)]) -> Op {
 
 pub const AMQP: (&str, &str) = ("amqp.durable", "true");
 
-/// For the golden files: leaves a row in each table of version 6.
+/// Sample commands for the golden files, which leave a row in each table added in format version 6.
 pub fn sample_ops() -> Vec<Op> {
     let ready_limit = Some(ReadyLimit {
         zero_length: true,

@@ -1,5 +1,5 @@
-//! Tests that a copy which is blocked by its own route or content waits without holding up the
-//! others.
+//! Tests that a dead letter or forwarded copy that is blocked by its own route or content waits
+//! without holding up the others.
 
 use prost::Message as _;
 use quorate_machine::command::{

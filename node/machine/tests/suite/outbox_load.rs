@@ -1,4 +1,5 @@
-//! Tests pending copies at scale: backpressure, quotas, fairness, large fan-outs and an upgrade.
+//! Tests forwarded copies that wait for their targets, at scale: backpressure, quotas, fairness,
+//! large fan-outs and an upgrade.
 
 use std::assert_matches;
 

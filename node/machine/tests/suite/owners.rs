@@ -16,7 +16,7 @@ use quorate_model::naive::Naive;
 
 use crate::lockstep::lockstep;
 
-/// The second user. The first is the administrator.
+/// The name of the second test user. The first is the administrator.
 const BEN: &str = "system:serviceaccount:shop:ben";
 
 struct Both {
@@ -194,7 +194,8 @@ fn schedule(version: u64, delete: bool) -> Command {
     }
 }
 
-/// For the golden files, whose first user is an administrator.
+/// Sample commands with owners, for the golden files. They assume that the first user is an
+/// administrator.
 pub fn sample_ops() -> Vec<Command> {
     let tap = Op::CreateQueue(CreateQueue {
         routes: vec!["pay.*".into()],

@@ -64,7 +64,8 @@ fn deleting_a_queue_ends_its_consumer_sessions_and_frees_its_name() {
     assert_eq!(positions(&world.deliveries()), [4]);
 }
 
-/// Each sweep resumes where the last one stopped, so it does not rescan deleted rows.
+/// Each round of garbage collection resumes where the last one stopped, so it does not rescan
+/// deleted rows.
 #[test]
 fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
     let mut world = World::new();
@@ -109,7 +110,8 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
             world.rows()
         );
         ticks += 1;
-        // The sweep's cursor must advance, so that it never rescans what it has removed.
+        // The garbage collector's cursor must advance, so that it never rescans what it has
+        // removed.
         let is_garbage = |(key, _): &(&[u8], &Bytes)| key[0] == Table::Garbage as u8;
         if let Some((_, at)) = world.store.rows().find(is_garbage) {
             assert!(at[..] > progress[..], "tick {ticks} went on from {at:?}");

@@ -22,7 +22,7 @@ const NONE: Retain = Retain {
     count: 0,
     latest_per_key: false,
 };
-/// The row budget of an entry in these tests.
+/// How many storage rows one Raft entry may touch in these tests.
 const ROWS: u64 = 4000;
 const MANY: u64 = 1500;
 

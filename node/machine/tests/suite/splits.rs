@@ -16,8 +16,8 @@ use quorate_machine::{MemoryStore, check};
 use crate::bounded_ops::ROWS_MAX;
 use crate::common::{World, publish};
 
-/// Samples for the golden files and for mutation: a split that is aborted. Apply them after those
-/// of the catalogue.
+/// Sample commands for the golden files and the mutation tests: a shard split that is aborted.
+/// Apply them after the catalogue's samples.
 pub fn sample_ops() -> Vec<Op> {
     let mut layout = Layout {
         revision: 8,
@@ -81,7 +81,7 @@ fn add_split(layout: &mut Layout, namespace: &str) {
     });
 }
 
-/// Shard 0, which is about to give its namespace `shop` to shard 1.
+/// Test fixture with two shards, where shard 0 is about to give its namespace `shop` to shard 1.
 struct Shards {
     source: World,
     target: World,
@@ -161,7 +161,8 @@ impl Shards {
         }
     }
 
-    /// Copies all rows, and returns the imports.
+    /// Copies all rows of the moving namespace to the target shard, and returns the `Import`
+    /// commands.
     fn copy(&mut self) -> Vec<Import> {
         let mut copier = Copier::new(&self.source.store, self.split(), 7).expect("shop exists");
         let mut imports = Vec::new();

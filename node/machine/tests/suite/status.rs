@@ -74,8 +74,8 @@ fn cancel(queue: &str, id: &str) -> Op {
     })
 }
 
-/// For the golden files: leaves a row in each table of limits and statuses. Positions and tokens
-/// start at `first`.
+/// Sample commands for the golden files, which leave a row in each table for limits and message
+/// statuses. Positions and tokens start at `first`.
 pub fn sample_ops(first: u64) -> Vec<Op> {
     let options = SubOptions {
         keep_status_ms: KEEP_MS,
@@ -260,7 +260,7 @@ fn message_statuses_are_deleted_when_tracking_is_disabled_or_the_subscription_is
     }
 }
 
-/// Rows read for the status of a finished, a leased and a ready message.
+/// The number of rows read to look up the status of a finished, a leased and a ready message.
 fn rows_of_lookups(messages: u64) -> Vec<u64> {
     let mut world = World {
         unchecked: true,

@@ -198,7 +198,8 @@ fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
     }
 }
 
-/// An entry that records many events on a small budget evicts only part of the excess.
+/// A Raft entry that records many trace events on a small work budget evicts only part of the
+/// excess.
 #[test]
 fn evicting_many_trace_events_is_spread_over_several_log_entries() {
     let mut world = World {

@@ -18,7 +18,8 @@ use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
 use quorate_machine::store::{Read, Store, StoreError};
 use quorate_machine::tables::Table;
 
-/// Large enough that storage would leave it in the Raft log.
+/// A message body so large that storage would keep it only in the Raft log, instead of copying it
+/// into the state.
 const BIG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\
     0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\
     0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -83,7 +84,7 @@ fn require(condition: Condition) -> Vec<Require> {
     }]
 }
 
-/// A workflow step: it acknowledges two messages, publishes one and writes a key.
+/// A typical handler's transaction: it acknowledges two messages, publishes one and writes a key.
 fn step(got: &[Delivery]) -> Transact {
     Transact {
         producer: 1,
@@ -428,7 +429,7 @@ proptest! {
     }
 }
 
-/// A store whose bodies must not be read.
+/// A store that fails the test if a message body is read.
 struct ColdBodies<'a, S>(&'a mut S);
 
 impl<S: Read> Read for ColdBodies<'_, S> {

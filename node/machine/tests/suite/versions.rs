@@ -11,7 +11,7 @@ use quorate_machine::{
     Applied, ApplyError, FORMAT_VERSION, MemoryStore, Unreadable, Versions, apply_as, check, read,
 };
 
-/// The versions of a binary from before an upgrade. `NEXT` is the binary after it.
+/// The format versions that a binary from before an upgrade supports. `NEXT` has those after it.
 const OLD: Versions = Versions {
     reads_from: 1,
     reads_to: 1,

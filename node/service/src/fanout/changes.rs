@@ -66,12 +66,12 @@ where
     }
 }
 
-/// Where a partition continues to redrive or discard parked messages, and at what rate.
+/// Where a partition resumes redriving or discarding parked messages, and at what rate.
 #[derive(Clone, Copy)]
 pub struct UnparkCursor {
-    /// The `next` of the previous page, or 0.
+    /// Where to resume the scan: the previous page's `next`, or 0 to start at the beginning.
     pub resume: u64,
-    /// The partition's share of the rate; 0 means no limit.
+    /// The partition's share of the rate limit, in messages per second. 0 means no limit.
     pub per_second: u32,
 }
 
@@ -80,7 +80,7 @@ pub struct UnparkCursor {
 pub struct UnparkPage {
     /// How many messages were affected.
     pub messages: u64,
-    /// Whether the cluster continues with more in the background.
+    /// Whether the cluster continues to redrive or discard further messages in the background.
     pub background: bool,
     /// Where to resume, if the scan stopped early.
     pub next: Option<u64>,

@@ -7,7 +7,8 @@ use super::{AskError, IfUnavailable, Question};
 /// The maximum number of obstacles reported for all partitions together.
 const OBSTACLES_MAX: usize = 1000;
 
-/// The kinds of obstacles that are merged in a special way.
+/// The kinds of obstacles to delivery that need special handling when the partitions' reports are
+/// merged.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
     /// The subscription is paused.
@@ -29,12 +30,12 @@ pub enum Kind {
 pub struct Finding<T> {
     /// The affected partition; `None` if the obstacle concerns the whole queue.
     pub partition: Option<u32>,
-    /// The obstacle; `None` if the partition did not answer.
+    /// What prevents delivery; `None` if the partition did not answer.
     pub obstacle: Option<T>,
 }
 
 impl<T: Send + 'static, E: AskError> Question<(), Vec<T>, E> {
-    /// The obstacles of all partitions, the most serious first.
+    /// Collects the obstacles to delivery from all partitions, the most serious first.
     ///
     /// # Errors
     /// A partition refused the request.
@@ -58,7 +59,8 @@ struct Merger<T> {
     answered: u32,
     /// Each finding with its rank among its partition's obstacles, where lower is more serious.
     ranked: Vec<(usize, Finding<T>)>,
-    /// The kinds that may concern the whole queue, and how many partitions report each.
+    /// The kinds of obstacles that may concern the whole queue, and how many partitions report
+    /// each.
     common: [(Kind, u32); 3],
 }
 
@@ -105,7 +107,8 @@ impl<T> Merger<T> {
             if is_common && let Some(first) = all.iter_mut().find(|one| kind_of(one) == kind) {
                 first.partition = None;
             }
-            // An idle partition is no obstacle while others have messages.
+            // Report an obstacle of the whole queue only once. Never report a single empty
+            // partition, which is no obstacle while others have messages.
             if is_common || kind == Kind::Empty {
                 all.retain(|one| kind_of(one) != kind || one.partition.is_none());
             }

@@ -60,7 +60,8 @@ fn add_nearest(point: &mut Point, others: &[Point], distance_max_ms: u64) {
         point.is_partial = true;
         return;
     };
-    // Other nodes send rounded rates, and the sum must not depend on which node leads.
+    // Round before adding, because other nodes send rounded rates and the sum must not depend on
+    // which node leads.
     let add = |sum: &mut f64, rate| *sum = rounded(*sum) + rounded(rate);
     add(&mut point.rates.published, other.rates.published);
     add(&mut point.rates.acknowledged, other.rates.acknowledged);

@@ -10,7 +10,7 @@ use super::{AskError, Question, TIMEOUT};
 use crate::error::reason::Reason;
 
 impl<T: Send + 'static, E: AskError> Question<(), Vec<T>, E> {
-    /// Joins the partitions' lists, in partition order.
+    /// Concatenates the partitions' lists, in partition order.
     ///
     /// # Errors
     /// The first error.

@@ -120,7 +120,8 @@ pub enum IfUnavailable {
 }
 
 impl IfUnavailable {
-    /// Maps the error of a partition that is skipped to `None`.
+    /// Turns a temporarily unavailable partition's error into `None`, if such partitions are to be
+    /// skipped.
     fn skip_or_fail<T, E: AskError>(self, answer: Result<T, E>) -> Result<Option<T>, E> {
         match answer {
             Err(error) if self == Self::Skip && error.is_temporary() => Ok(None),
@@ -133,7 +134,8 @@ type Answer<I, T, E> = dyn Fn(Target, I) -> BoxFuture<'static, Result<T, E>> + S
 type Forward<I, T, E> =
     dyn Fn(Target, ShardId, I) -> BoxFuture<'static, Result<T, ForwardError<E>>> + Send + Sync;
 
-/// A request with the input `I` and the answer `T`, which any leader can be asked.
+/// A request that can be sent to the leader of any partition, with input type `I` and answer type
+/// `T`.
 pub struct Question<I, T, E> {
     service: Service,
     /// The namespace's name, without a partition suffix.
@@ -192,7 +194,7 @@ where
         Self { is_retried, ..self }
     }
 
-    /// Converts the answers.
+    /// Returns the same request, with `convert` applied to each answer.
     pub fn map<U: Send + 'static>(self, convert: fn(T) -> U) -> Question<I, U, E> {
         let Self {
             answer, forward, ..
@@ -295,7 +297,7 @@ impl<I: Clone + Send + 'static, T: Send + 'static, E: AskError> Question<I, T, E
             .boxed()
     }
 
-    /// Asks each partition, and yields the answers in order.
+    /// Sends the request to each partition in the range, and yields the answers in partition order.
     fn ask_each(&self, partitions: Range<u32>, input: I) -> Answers<T, E> {
         self.ask_each_until(partitions, input, Instant::now() + TIMEOUT)
     }

@@ -7,7 +7,7 @@ use super::stats::Stats;
 use super::{AskError, IfUnavailable, Question, TIMEOUT};
 use crate::error::reason::Reason;
 
-/// A queue in one partition.
+/// One partition's statistics and warnings for a queue.
 pub struct QueuePart {
     /// Each subscription's name and statistics.
     pub subscriptions: Vec<(String, Stats)>,
@@ -15,7 +15,7 @@ pub struct QueuePart {
     pub warnings: Vec<String>,
 }
 
-/// A queue over all of its partitions.
+/// A queue's statistics and warnings, summed over all its partitions.
 pub struct QueueSum {
     /// The sum for each subscription, in the order in which partition 0 lists them.
     pub subscriptions: Vec<SubscriptionSum>,
@@ -23,7 +23,7 @@ pub struct QueueSum {
     pub warnings: Vec<String>,
 }
 
-/// A subscription over all partitions.
+/// A subscription's statistics, per partition and in total.
 pub struct SubscriptionSum {
     name: String,
     /// The sum over the partitions that answered.
@@ -33,7 +33,7 @@ pub struct SubscriptionSum {
 }
 
 impl<T: Send + 'static, E: AskError> Question<(), T, E> {
-    /// Returns partition 0's description of a queue, and the sums over all partitions.
+    /// Returns partition 0's description of a queue, and its statistics summed over all partitions.
     ///
     /// # Errors
     /// Partition 0 failed, or another one that may not be skipped.

@@ -36,11 +36,12 @@ const STOPPING: CommandError = CommandError::Unavailable(Unavailable::ShuttingDo
 pub struct Probe {
     /// How long to wait for a ready message.
     pub wait_ms: u64,
-    /// The digest of the subscription's message counts when a receive last returned nothing.
+    /// A digest of the subscription's message counts, taken when a receive last returned nothing
+    /// although messages seemed ready.
     pub tried: Option<CountsDigest>,
 }
 
-/// The result of a poll.
+/// The result of a long poll for messages over all partitions.
 pub enum Polled<T> {
     /// The messages of the first partition that had any.
     Messages(T),
@@ -57,8 +58,9 @@ type WatchLock = tokio::sync::Mutex<()>;
 #[derive(Default)]
 pub(crate) struct Polls {
     count: AtomicU64,
-    /// One lock per subscription, so that only one of its waiting polls watches the partitions.
-    /// Otherwise one message would make every poll write to the log.
+    /// One lock per subscription, so that only one of its waiting long polls watches the
+    /// partitions. Otherwise one message would make every poll attempt a receive, which writes to
+    /// the Raft log.
     watch_locks: Mutex<BTreeMap<[String; 3], Weak<WatchLock>>>,
 }
 
@@ -81,8 +83,8 @@ impl Polls {
     }
 }
 
-/// Long polls. The request receives from one partition without waiting, and yields `None` if that
-/// has no messages.
+/// Long polls over partitions. The underlying request receives from one partition without waiting,
+/// and yields `None` if that has no messages.
 impl<T: Send + 'static, E: AskError> Question<(), Option<T>, E> {
     /// Waits up to `wait` for messages in any partition.
     ///
@@ -141,7 +143,7 @@ struct Poll<T, E> {
 }
 
 impl<T: Send + 'static, E: AskError> Poll<T, E> {
-    /// Tries each partition once.
+    /// Tries to receive from each partition once, starting with `first`.
     async fn try_each_partition(&mut self, first: u32) -> Result<Option<T>, E> {
         let probe = self.probe.clone();
         let partitions = self.partitions;
@@ -241,7 +243,8 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
         let taken = match taken {
             // The caller has hit a limit, which does not make the partition unavailable.
             Err(error) if error.reason() == Reason::Overloaded => return Err(error),
-            // Partition 0 gets a new queue or subscription before the others do.
+            // Treat a missing queue or subscription as empty: a new one exists in partition 0
+            // before it reaches the others.
             Err(error) if partition > 0 && is_missing(&error) => None,
             taken => IfUnavailable::Skip.skip_or_fail(taken)?,
         };

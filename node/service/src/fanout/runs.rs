@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout};
 use super::{AskError, CONCURRENCY, IfUnavailable, Question, TIMEOUT};
 use crate::error::reason::Reason;
 
-/// How long a lookup waits for the run's likely partition before it also asks the others.
+/// How long a lookup waits for a workflow run's most likely partition before it also asks the
+/// others.
 const HEAD_START: Duration = Duration::from_millis(200);
 
 /// The number of workflow runs in each state.
@@ -49,13 +50,14 @@ impl<E: AskError> Question<(), (), E> {
                 found => return found,
             }
         }
-        // If no partition has the run, return the likely one, which then reports it as unknown.
+        // If no partition has the workflow run, return its most likely partition, which then
+        // reports the run as unknown.
         failure.map_or(Ok(likely), Err)
     }
 }
 
 impl<T: Send + 'static, E: AskError> Question<(), T, E> {
-    /// Asks one partition, which may take `wait` longer than usual.
+    /// Sends a long poll to one partition, with the usual timeout extended by `wait`.
     ///
     /// # Errors
     /// The partition's error.
@@ -66,7 +68,8 @@ impl<T: Send + 'static, E: AskError> Question<(), T, E> {
 }
 
 impl<R: Send + 'static, E: AskError> Question<(), (Page<R>, Counts), E> {
-    /// Merges the partitions' pages, and sums their counts. Also returns the skipped partitions.
+    /// Merges the partitions' pages of workflow runs, and sums their counts per state. Also returns
+    /// the partitions that were skipped.
     ///
     /// # Errors
     /// The first error.

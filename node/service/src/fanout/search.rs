@@ -11,10 +11,11 @@ use crate::error::{AdmitError, QueryError};
 use crate::messages::find::Matches;
 use crate::{Context, Service};
 
-/// Search results up to this total size are not charged to the send budget.
+/// Search results up to this total size do not count against the node's memory budget for
+/// responses.
 const UNCHARGED_BYTES_MAX: usize = 64 * 1024;
 
-/// A page of a search in the context's partition, or else in partition 0.
+/// One page of search results from the request's partition, or from partition 0 if it names none.
 pub struct FirstPage {
     /// The matches, sorted by queue name.
     pub found: Vec<Matches>,
@@ -30,7 +31,7 @@ pub struct Encoded<T> {
     pub queue: String,
     /// The size of `value`.
     pub bytes: usize,
-    /// The matches.
+    /// The matching messages, encoded for the client's protocol.
     pub value: T,
 }
 
@@ -84,7 +85,8 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<Encoded<T>>, E> {
         let mut answers = self.ask_each(1..partitions, ());
         let mut bytes = found.iter().map(|one| one.bytes).sum();
         loop {
-            // Many requests can wait here at once, so the matches so far count against the budget.
+            // Count the matches collected so far against the memory budget for responses, because
+            // many requests can wait here at once.
             let acquire = || budget.try_acquire(context.owner(), bytes);
             let _earlier = (bytes > UNCHARGED_BYTES_MAX).then(acquire).transpose()?;
             let Some((_, answer)) = answers.next().await else {

@@ -17,7 +17,7 @@ pub struct Stats {
     pub parked: u64,
     pub unseen: u64,
     pub bytes: u64,
-    /// `bytes` after compression.
+    /// The backlog's size after compression, in bytes.
     pub stored_bytes: u64,
     pub oldest_age_ms: u64,
     pub consumers: u64,
@@ -100,7 +100,8 @@ impl Stats {
         }
     }
 
-    /// Sums a queue's subscriptions. They share the publish counts, which are not added up.
+    /// Sums the statistics of a queue's subscriptions. The publish counts are the same in each, and
+    /// so are not added up.
     pub fn of_queue(subscriptions: impl Iterator<Item = Self>) -> Self {
         subscriptions.fold(Self::default(), |sum, one| Self {
             published: one.published,
@@ -110,7 +111,7 @@ impl Stats {
         })
     }
 
-    /// Adds another partition of the same subscription.
+    /// Adds the statistics of the same subscription in another partition.
     pub(super) fn plus_partition(self, other: Self) -> Self {
         Self {
             consumers: merge::consumers(self.consumers, other.consumers),

@@ -13,7 +13,7 @@ use super::{AskError, IfUnavailable, Question};
 use crate::error::QueryError;
 use crate::{Context, Service};
 
-/// A page ends after the queue that brings its total to this many subscriptions.
+/// A page of queue summaries ends with the queue that brings its total to this many subscriptions.
 const PAGE_SUBSCRIPTIONS: usize = 2000;
 
 /// A queue with the statistics of its subscriptions.
@@ -22,9 +22,9 @@ pub struct Summary {
     pub name: String,
     /// The number of partitions. 0 means that the queue is not partitioned.
     pub partitions: u32,
-    /// Whether its messages are workflow runs.
+    /// Whether the queue's messages are workflow runs.
     pub is_workflow: bool,
-    /// Partitions that the statistics leave out.
+    /// The partitions that are missing from the statistics, because they were unavailable.
     pub unavailable: Vec<u32>,
     /// The queue's subscriptions, sorted by name.
     pub subs: Vec<Sub>,
@@ -34,17 +34,17 @@ pub struct Summary {
 pub struct Sub {
     /// The subscription's name.
     pub name: String,
-    /// Its delivery order.
+    /// The subscription's delivery order.
     pub order: Order,
-    /// Whether it is paused.
+    /// Whether the subscription is paused.
     pub paused: bool,
-    /// Its statistics.
+    /// The subscription's backlog and throughput.
     pub stats: Stats,
 }
 
-/// Which of the visible queues to read.
+/// Selects which of the queues that the caller may see are listed.
 pub struct Selection<'a> {
-    /// Only names after this one.
+    /// Only queues whose names sort after this one are listed.
     pub after: String,
     /// Whether to read the queue of this name.
     pub names: &'a (dyn Fn(&str) -> bool + Sync),
@@ -53,7 +53,7 @@ pub struct Selection<'a> {
 }
 
 impl Selection<'_> {
-    /// All queues after a name.
+    /// Selects all queues whose names sort after `after`.
     pub fn after(after: String) -> Self {
         Self {
             after,
@@ -66,9 +66,9 @@ impl Selection<'_> {
 /// A range of queue names.
 #[derive(Clone)]
 pub struct Names {
-    /// The exclusive start.
+    /// The queue name after which the range starts.
     pub after: String,
-    /// The inclusive end.
+    /// The last queue name in the range, inclusive.
     pub last: String,
 }
 

@@ -41,8 +41,9 @@ impl Service {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Like [`Self::await_definitions`], but gives up early if a partition's shard has no leader.
-    /// Clients would otherwise abandon the call without learning that their change is committed.
+    /// Waits until a queue's changes have reached all partitions, like [`Self::await_definitions`],
+    /// but gives up early if a partition's shard has no leader. Clients would otherwise abandon the
+    /// call without learning that their change is committed.
     pub(crate) async fn await_defined(
         &self,
         context: &Context,

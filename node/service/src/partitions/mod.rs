@@ -25,7 +25,7 @@ use crate::admin::namespaces::Listed;
 use crate::admin::queues::DeliveryRules;
 use crate::shards::{FIRST, ShardId};
 
-/// A call that adds partitions starts no further additions after this time.
+/// How long one call keeps adding partitions. It starts no further ones after that.
 const ADD_TIME_LIMIT: Duration = Duration::from_millis(700);
 /// How many partitions are changed concurrently.
 pub(super) const CONCURRENCY_MAX: usize = 64;
@@ -254,9 +254,9 @@ impl Service {
         Ok(())
     }
 
-    /// Builds a partitioning command, and notes in it whether the namespace has too few partitions.
-    /// The state machine reports that last, because the client would then add partitions, which can
-    /// create shards permanently.
+    /// Builds the command that partitions a queue, and notes in it whether the namespace has too
+    /// few partitions. The state machine checks that last, because the client reacts by adding
+    /// partitions, which can create shards permanently.
     async fn partition_command(
         &self,
         context: &Context,
@@ -300,7 +300,8 @@ impl Service {
         let count = (0..SHARDS_MAX).find_map(|partition| {
             let bound = bind(namespace, partition);
             let served = self.served(self.shard_for(&Target::Namespace(bound.clone())))?;
-            // Before format version 7, a leader expects every such publish in partition 0.
+            // Before format version 7, every publish to a partitioned queue must enter through
+            // partition 0.
             let is_current = served.shard.replica.written_version() >= JOINS;
             let count = read::partitions(&served.shard.state().read(), &bound, queue);
             match count.ok().filter(|_| is_current) {

@@ -18,18 +18,21 @@ pub struct Way {
     pub namespace: String,
     /// The sending partition, which stores the outbox.
     pub source: u32,
-    /// The destination partition. Each definition names its own targets instead.
+    /// The destination partition. Unused for queue definitions, each of which names its own
+    /// targets.
     pub target: u32,
-    /// The kind of parcels that the outbox holds.
+    /// The kind of items that this outbox relays, such as messages or queue definitions.
     pub cargo: Cargo,
-    /// Empty for definitions, and for messages that are routed by subject.
+    /// The target queue's name. Empty for queue definitions, and for messages that are routed by
+    /// subject.
     pub queue: String,
-    /// For placed messages: the id of their queue in the source partition.
+    /// For messages already assigned to the target partition: the id of their queue in the source
+    /// partition.
     pub queue_id: u64,
 }
 
 impl Way {
-    /// The outbox from this partition to partition 0.
+    /// Identifies this partition's outbox to partition 0, for one kind of item and one queue.
     pub(crate) fn to_partition_zero(namespace: &str, cargo: Cargo, queue: &str) -> Self {
         Self {
             namespace: plain(namespace).into(),
@@ -42,20 +45,21 @@ impl Way {
     }
 }
 
-/// Messages that were published together, or one definition.
+/// One item in an outbox to another partition: messages that were published together, or one queue
+/// definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parcel {
-    /// Its outbox.
+    /// The outbox in which this item waits to be relayed.
     pub way: Way,
-    /// The messages, which have consecutive numbers.
+    /// The encoded messages, which have consecutive relay sequence numbers.
     pub messages: Vec<Bytes>,
-    /// Whether they are dead letters or forwarded copies.
+    /// Whether the messages are dead letters or forwarded copies.
     pub is_forwarded: bool,
     /// If an exchange chose the messages' queue: that queue's id in partition 0.
     pub routed_to: Option<u64>,
-    /// The partitions that must receive it.
+    /// The partitions to which this item must be relayed.
     pub targets: std::ops::Range<u32>,
-    /// The workflow run that the parcel's single message belongs to, if any.
+    /// The workflow run that this item's single message is addressed to, if any.
     pub address: Option<Address>,
 }
 
@@ -72,81 +76,88 @@ impl Parcel {
     }
 }
 
-/// What an entry did to a message in transit. Checking it needs the models of all shards.
+/// What a Raft entry did to a message that is relayed between partitions. Checking it needs the
+/// models of all shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Movement {
-    /// A parcel entered its outbox.
+    /// A batch of messages or a queue definition was added to an outbox to another partition.
     Sent {
-        /// The number of its first message.
+        /// The relay sequence number of the batch's first message.
         number: u64,
-        /// The parcel.
+        /// The batch or queue definition that was added to the outbox.
         parcel: Parcel,
     },
-    /// A partition received a message or a definition.
+    /// A partition received a relayed message or queue definition.
     Taken {
-        /// The partition, as `namespace@partition`.
+        /// The receiving partition, as `namespace@partition`.
         target: String,
-        /// The partition that sent it.
+        /// The partition that relayed the message or queue definition.
         source: u32,
-        /// Its number in the source partition.
+        /// The relay sequence number that the source partition gave it.
         number: u64,
-        /// Its content.
+        /// The encoded message or queue definition that was received.
         message: Bytes,
-        /// Whether it was discarded, because an exchange had routed it to a queue that has since
-        /// been deleted.
+        /// Whether the message was discarded, because an exchange had routed it to a queue that has
+        /// since been deleted.
         is_discarded: bool,
     },
-    /// A parcel left its outbox.
+    /// A batch of messages or a queue definition was removed from its outbox to another partition.
     Trimmed {
-        /// The number of its first message.
+        /// The relay sequence number of the batch's first message.
         number: u64,
-        /// The parcel. It has no targets if its queue was deleted.
+        /// The batch or queue definition that was removed. It has no targets if its queue was
+        /// deleted.
         parcel: Parcel,
     },
 }
 
-/// What a shard knows about messages between partitions.
+/// A shard's state for relaying messages between partitions: its outboxes, and what it has
+/// received.
 #[derive(Clone, Debug, Default)]
 pub struct Transit {
-    /// The parcels that wait to be relayed, by the relay number of their first message.
+    /// The batches and queue definitions that wait to be relayed, by their first relay sequence
+    /// number.
     pub parcels: BTreeMap<u64, Parcel>,
-    /// The parcels and messages that the last entry sent, received or trimmed.
+    /// What the last Raft entry added to, removed from or received from outboxes between
+    /// partitions.
     pub movements: Vec<Movement>,
     pub(super) last_number: u64,
     /// How far each outbox of another partition has been received. Keyed by namespace id, queue id
-    /// (or 0), source partition and cargo.
+    /// (or 0), source partition and kind of item.
     pub(super) markers: BTreeMap<(u32, u64, u32, Cargo), Marker>,
-    /// How far partition 0 has received the messages for queues that their sender lacks, by
-    /// namespace id, source partition and queue name.
+    /// How far partition 0 has received relayed messages whose queue does not exist in their source
+    /// partition. Keyed by namespace id, source partition and queue name.
     pub(super) passed: BTreeMap<(u32, u32, String), u64>,
     /// The highest `Relay::floor` received, by namespace id and source partition.
     pub(super) floors: BTreeMap<(u32, u32), u64>,
-    /// The partitions that are down, by the namespace's id.
+    /// The partitions that are down, which messages without a key avoid, by namespace id.
     pub(super) avoided: BTreeMap<u32, Vec<u32>>,
-    /// When each outbox was created or last trimmed; 0 before version 7.
+    /// When each outbox to another partition was created or last had delivered items removed. 0
+    /// before format version 7.
     pub(super) progress_ms: BTreeMap<Way, u64>,
-    /// How the current command places messages.
+    /// How the current command assigns messages to partitions.
     pub(crate) placing: Placing,
-    /// The message of a fan-in or an event is being published.
+    /// Whether the message being published was triggered by a fan-in or an event.
     pub(crate) is_joining: bool,
     /// Set while a workflow step is republished, so that its message id is not deduplicated.
     pub(crate) allows_duplicates: bool,
-    /// The partition that relayed the current `Join`, if it still has earlier messages to relay to
-    /// the join's queue.
+    /// The partition that relayed the current change to a fan-in or event, if it still has earlier
+    /// messages to relay to the queue that the change publishes to.
     pub(crate) behind: Option<u32>,
-    /// The message being published replaces the delayed copy that served as its timeout.
+    /// Whether the message being published replaces the delayed copy that served as its timeout.
     pub(crate) replaces_timer: bool,
-    /// The source of the messages being stored.
+    /// Who publishes the messages being stored: a client, an outbox or a forward rule.
     pub(crate) source: Source,
     /// Links the message being published to a workflow run, if it is a step, signal, cancel or
     /// resume.
     pub(crate) address: Option<Address>,
-    /// The relay numbers of the messages that the current command has sent.
+    /// The range of relay sequence numbers that the current command has used for messages to other
+    /// partitions.
     pub(crate) span: Option<Span>,
 }
 
 impl Naive {
-    /// The partitions that still have to get a parcel: none if its queue was deleted.
+    /// The partitions that still have to receive a relayed batch: none if its queue was deleted.
     pub fn targets_of(&self, parcel: &Parcel) -> std::ops::Range<u32> {
         let id = parcel.way.queue_id;
         if id == 0 || self.queues.values().any(|queue| queue.id == id) {
@@ -156,7 +167,7 @@ impl Naive {
         }
     }
 
-    /// Whether a partition has anything in transit.
+    /// Whether a partition has anything waiting to be relayed to another partition.
     pub(crate) fn has_parcels(&self, namespace: &str) -> bool {
         let is_own =
             |way: &Way| way.namespace == plain(namespace) && way.source == partition(namespace);
@@ -173,7 +184,8 @@ impl Naive {
             .any(|parcel| parcel.way == *way)
     }
 
-    /// Whether the current messages were accepted elsewhere, and only pass through this partition.
+    /// Whether another partition already accepted the messages being published, and they only pass
+    /// through this one.
     pub(crate) fn is_passing(&self) -> bool {
         self.has_joins && self.transit.placing == Placing::Passing
     }
@@ -221,7 +233,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Appends a parcel to its outbox, and returns its number.
+    /// Appends an item to its outbox to another partition, and returns its relay sequence number.
     pub(crate) fn send_parcel(&mut self, mut parcel: Parcel) -> u64 {
         parcel.address.clone_from(&self.transit.address);
         if !self.has_outbox(&parcel.way) {
@@ -264,8 +276,8 @@ impl Naive {
 }
 
 impl Transit {
-    /// Drops the outboxes and relay progress markers of all partitions except those that the
-    /// predicates accept.
+    /// Keeps only the outboxes to other partitions that `has_way` accepts, and the receive progress
+    /// of the namespace ids that `has_id` accepts.
     pub(crate) fn retain(&mut self, has_way: &dyn Fn(&Way) -> bool, has_id: &dyn Fn(&u32) -> bool) {
         self.parcels.retain(|_, parcel| has_way(&parcel.way));
         self.progress_ms.retain(|way, _| has_way(way));

@@ -14,14 +14,14 @@ use crate::naive::{At, Naive, Row, take_step};
 use crate::namespaces::path;
 use crate::partitions::{Parcel, Source, Way, partition};
 
-/// A message whose outcome a run waits for.
+/// A workflow step's message, for whose outcome a workflow run waits.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The id of its queue.
+    /// The id of the queue that holds the workflow step's message.
     pub queue: u64,
     /// The subscription whose handling of the message decides the step's outcome.
     pub sub: u32,
-    /// Its position.
+    /// The position of the workflow step's message.
     pub position: u64,
     /// The step's outcome. Its journal entry has no kind until the worker reports.
     pub outcome: StepOutcome,
@@ -71,7 +71,8 @@ fn rejected_outcome(outcome: &StepOutcome, error: &str) -> StepOutcome {
     reported_outcome(outcome, Err(cut_reason(error).into()))
 }
 
-/// What the last entry of a child run tells its parent.
+/// The result or error that a child workflow run reports to its parent, given the child's last
+/// journal entry.
 pub(super) fn child_result(last: &Entry) -> Result<Bytes, String> {
     match last.kind() {
         EntryKind::Completed => Ok(last.value.clone()),
@@ -182,7 +183,8 @@ impl Naive {
         Ok(positions)
     }
 
-    /// Tells a run that its step was dropped in transit because the step's queue was deleted.
+    /// Tells a workflow run that its step's message was dropped while being relayed, because the
+    /// step's queue was deleted.
     pub(crate) fn report_lost_step(&mut self, parcel: &Parcel) {
         let here = bind(&parcel.way.namespace, parcel.way.source);
         if let Some(step) = parcel
@@ -291,7 +293,8 @@ impl Naive {
         }
     }
 
-    /// Appends an outcome to its run's journal, unless the run has ended.
+    /// Appends a step's outcome to the journal of the workflow run that waits for it, unless the
+    /// run has ended.
     pub(crate) fn receive_outcome(&mut self, StepOutcome { caller, entry, .. }: StepOutcome) {
         if let Some(queue) = self
             .queues

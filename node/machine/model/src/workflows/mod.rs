@@ -23,36 +23,37 @@ use crate::naive::{At, Naive, Queue, Sub, take_step};
 use crate::namespaces::parts;
 use crate::partitions::{Parcel, Way};
 
-/// Whether a run can still be read.
+/// Whether a workflow run is still retained, and so can be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Retention {
     /// The run is retained and can be read.
     #[default]
     Kept,
-    /// The run expired in the current log entry.
+    /// The workflow run expired in the current Raft entry.
     Expiring,
-    /// The run expired in an earlier log entry.
+    /// The workflow run expired in an earlier Raft entry.
     Expired,
 }
 
 /// A run of a workflow.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
-    /// Its id.
+    /// The workflow run's id.
     pub id: String,
-    /// Its key.
+    /// The key of the message that started the workflow run.
     pub key: Bytes,
     /// Every journal entry that the run ever had. The index is the entry's number.
     pub entries: Vec<Entry>,
-    /// How many `Record` updates its workers have applied to the run.
+    /// How many journal updates (`Record`) workers have applied to the workflow run.
     pub records: u64,
-    /// The ids of its signals, each with the number of its entry and when it may be forgotten.
+    /// The ids of the signals that the run has received, each with its journal entry's number and
+    /// the time when it may be forgotten.
     pub signal_ids: BTreeMap<String, (u64, u64)>,
-    /// What it waited for when it last suspended, and until when.
+    /// What the run waited for when it was last suspended, and until when.
     pub waiting: (String, u64),
-    /// When it ended.
+    /// When the workflow run ended, if it has.
     pub ended_ms: Option<u64>,
-    /// Whether it can still be read.
+    /// Whether the workflow run is still retained, and so can be read.
     pub retention: Retention,
     /// For a child run: the partition, workflow and id of the parent's step that started it.
     pub called_by: Option<[String; 3]>,
@@ -116,7 +117,8 @@ impl Run {
             .collect()
     }
 
-    /// Rejects further journal entries once the entries that count against the limits reach them.
+    /// Rejects a new journal entry if the entries of the kinds that `counts` selects have reached
+    /// the journal's limits.
     fn check_capacity(
         &self,
         counts: fn(EntryKind) -> bool,
@@ -139,7 +141,7 @@ impl Run {
     }
 }
 
-/// The limits on a journal's entries and bytes.
+/// The maximum number of entries and bytes in a workflow run's journal.
 fn journal_limits(settings: &QueueSettings) -> (u64, u64) {
     let or = |given: Option<u64>, default| given.filter(|it| *it > 0).unwrap_or(default);
     (
@@ -149,7 +151,7 @@ fn journal_limits(settings: &QueueSettings) -> (u64, u64) {
 }
 
 impl Queue {
-    /// The runs that can still be read, by position.
+    /// The workflow runs that have not expired, by position.
     pub fn kept_runs(&self) -> impl DoubleEndedIterator<Item = (u64, &Run)> {
         let all = self.runs.iter().map(|(position, run)| (*position, run));
         all.filter(|(_, run)| run.retention == Retention::Kept)
@@ -182,13 +184,13 @@ impl Queue {
         Some(run.ended_ms? + self.run_retention_ms())
     }
 
-    /// When each finished run expires.
+    /// When each finished workflow run expires.
     pub(crate) fn run_expiries(&self) -> impl Iterator<Item = u64> {
         self.kept_runs().filter_map(|(_, run)| self.expiry_ms(run))
     }
 
-    /// Expires the runs that are due at this time: the one at `position`, or all. Returns false if
-    /// there is none.
+    /// Expires the finished workflow runs that are due at `time_ms`: the one at `position`, or else
+    /// all. Returns false if there is none.
     pub(crate) fn expire_runs(&mut self, time_ms: u64, position: Option<u64>) -> bool {
         let is_due = |(at, run): &(u64, &Run)| {
             self.expiry_ms(run) == Some(time_ms) && position.is_none_or(|wanted| wanted == *at)
@@ -200,8 +202,8 @@ impl Queue {
         !due.is_empty()
     }
 
-    /// Postpones a run's expiry, because its unread signals cannot be forwarded. Returns false if
-    /// it has none.
+    /// Postpones a finished workflow run's expiry, because its unread signals cannot be forwarded.
+    /// Returns false if it has no such signals.
     pub(crate) fn renew_run(&mut self, position: u64, now_ms: u64) -> bool {
         let run = self.run_mut(position);
         run.ended_ms = Some(now_ms);
@@ -210,7 +212,8 @@ impl Queue {
             .any(|entry| entry.is_unread() && !entry.is_forwarded)
     }
 
-    /// Appends an entry that does not come from the run's worker, and wakes the run.
+    /// Appends a journal entry that does not come from the workflow run's worker, such as a signal,
+    /// and wakes the run.
     fn deliver_entry(&mut self, position: u64, entry: Entry, now_ms: u64) {
         let is_urgent = matches!(entry.kind(), EntryKind::Cancel | EntryKind::Resume);
         self.run_mut(position).push(entry, now_ms);
@@ -262,7 +265,7 @@ impl Naive {
         self.collect_outcomes();
     }
 
-    /// Does the work for workflows that follows an entry's commands.
+    /// Does the background work for workflows, after a Raft entry's commands.
     pub(crate) fn finish_workflows(&mut self) {
         self.collect_finished();
         self.send_outcomes();

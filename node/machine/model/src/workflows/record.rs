@@ -97,8 +97,8 @@ impl Naive {
 }
 
 impl Run {
-    /// Applies a worker's journal update to its run. Returns how the lease ends, and with which
-    /// delay.
+    /// Applies a worker's journal update to its workflow run. Returns the outcome with which the
+    /// run's lease is settled, and the delay.
     fn apply_record(
         &mut self,
         record: &Record,

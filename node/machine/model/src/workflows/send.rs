@@ -1,4 +1,4 @@
-//! Steps, signals, cancels and resumes in the reference model.
+//! Sends workflow steps, signals, cancels and resumes in the reference model.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -52,7 +52,8 @@ impl Naive {
                 queue.check_messages(messages, attributes)?;
                 self.publish_step(namespace, name, messages, address)
             }
-            // A queue that has replaced the workflow keeps its confirmed signals as messages.
+            // If a plain queue has replaced the workflow, store the relayed signal there as an
+            // ordinary message, because it was already confirmed.
             AddressKind::Signal if is_relayed && !queue.settings.workflow() => {
                 self.with_address(None, |own| own.place(namespace, name, messages))
             }
@@ -65,7 +66,7 @@ impl Naive {
         }
     }
 
-    /// Handles a message that has reached the partition of its run.
+    /// Handles a message for a workflow run, once it has reached the run's partition.
     pub(crate) fn send_to_run(
         &mut self,
         namespace: &str,
@@ -253,7 +254,8 @@ impl Queue {
         Ok(true)
     }
 
-    /// Keeps a relayed signal for an unknown run, in a failed run at position 0.
+    /// Keeps a relayed signal whose workflow run does not exist, by recording it in a failed
+    /// placeholder run at position 0.
     fn keep_orphan_signal(
         &mut self,
         partition: u32,

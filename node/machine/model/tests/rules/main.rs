@@ -21,7 +21,7 @@ use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Settled};
 use quorate_model::naive::{At, Naive, Queue, Sub};
 use quorate_model::view;
 
-/// A model with one queue, `q`.
+/// Test fixture: a reference model with one queue, `q`.
 struct World {
     naive: Naive,
     now_ms: u64,
@@ -50,7 +50,7 @@ fn settings_with_max_attempts(
     }
 }
 
-/// One message per character, which is its key; `-` means no key.
+/// Builds one message per character, with that character as its key. `-` means no key.
 fn keyed_messages(keys: &str) -> Vec<Message> {
     let key = |key: char| {
         if key == '-' {
@@ -97,7 +97,7 @@ impl World {
         &self.queue().subs[name]
     }
 
-    /// Applies an entry with one command.
+    /// Applies a Raft entry with one command.
     fn apply_op(&mut self, op: Op) -> Outcome {
         let mut answers = self.naive.apply(&Batch::new(self.now_ms, vec![op.into()]));
         answers.remove(0)
@@ -235,7 +235,7 @@ impl World {
         view::stat(self.queue(), self.sub(sub), &self.naive)
     }
 
-    /// The positions that the last entry assigned, in the order of their tokens.
+    /// The positions that the last Raft entry leased, in the order of their tokens.
     fn assigned(&self) -> Vec<u64> {
         let lease = |effect: &Effect| match effect {
             Effect::Assigned { lease, .. } => Some(lease.first_position),
@@ -244,7 +244,7 @@ impl World {
         self.naive.effects.iter().filter_map(lease).collect()
     }
 
-    /// The positions that the last entry revoked.
+    /// The positions whose leases the last Raft entry revoked.
     fn revoked(&self) -> Vec<u64> {
         let lease = |effect: &Effect| match effect {
             Effect::Revoked { lease, .. } => Some(lease.first_position),
@@ -254,7 +254,7 @@ impl World {
     }
 }
 
-/// Selects the messages of a key.
+/// A selector for the parked messages with this key.
 fn select_key(key: &'static str) -> Selector {
     Selector {
         key: Some(key.into()),
@@ -262,7 +262,7 @@ fn select_key(key: &'static str) -> Selector {
     }
 }
 
-/// Selects one position.
+/// A selector for the parked message at this position.
 fn select_position(position: u64) -> Selector {
     Selector {
         from_position: position,

@@ -151,7 +151,7 @@ fn removing_a_dead_letter_unblocks_later_messages() {
         let one = world.attach("", 1, 9);
         world.settle_one(one, To::Retry, 1);
         assert_eq!(world.states("default"), before, "{order:?}");
-        // A message that is parked only because of its key cannot be taken.
+        // A transaction cannot take a message that is parked only because of its key.
         let found = Found::NotParked(2);
         let refused = Refusal::PreconditionFailed {
             part: Part::TakeParked,

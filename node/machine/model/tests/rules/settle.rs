@@ -60,7 +60,8 @@ fn messages_retried_together_each_use_their_own_attempt_count() {
     world.publish(&keyed_messages("--"));
     world.tick_after(100);
     assert_eq!(world.states("default"), "111");
-    // The first is exhausted and parked. The second is requeued, which revokes the lease behind it.
+    // The first message is out of attempts and is parked. The second is requeued, which revokes the
+    // lease behind it.
     let settled = world.settle(one, &[(To::Retry, 1, 2)], "");
     assert_eq!(
         (world.states("default"), world.revoked()),

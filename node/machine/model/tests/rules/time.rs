@@ -247,7 +247,8 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
         .iter()
         .map(|row| row.attempt)
         .collect();
-    // The holder of a key gets that key's next message before the next round-robin pass.
+    // A consumer that holds a key's message gets that key's next message before the next
+    // round-robin pass.
     assert_eq!(
         (attempts, world.assigned()),
         (vec![1, 2, 1, 2], vec![2, 3, 4])

@@ -38,12 +38,12 @@ pub struct Delivery {
 pub struct World {
     pub store: MemoryStore,
     pub clock_ms: u64,
-    /// The result of the last entry.
+    /// The result of applying the last Raft entry.
     pub last: Option<Applied>,
     /// Skips the invariant check after each entry. It scans the whole state, which is too slow for
     /// thousands of entries on a large one.
     pub unchecked: bool,
-    /// Overrides the production row budget of an entry.
+    /// Overrides the production limit on the storage rows that one Raft entry may touch.
     pub rows_max: Option<u64>,
     /// Overrides the format version of entries, which defaults to the newest.
     pub version: Option<u32>,
@@ -134,7 +134,7 @@ impl World {
         }
     }
 
-    /// With a queue named `jobs`.
+    /// Creates a state machine with one queue, named `jobs`.
     pub fn with_queue(order: Order) -> Self {
         let mut world = Self::new();
         world.create("jobs", order).expect("the name is free");
@@ -191,7 +191,7 @@ impl World {
         self
     }
 
-    /// Rows that the last entry touched.
+    /// How many storage rows the last Raft entry touched.
     pub fn rows(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.rows)
     }
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// Opens or resumes a producer session as the holder `by`.
+    /// Opens or resumes a producer session, as the client with the id `by`.
     pub fn open_as(&mut self, name: &str, by: u8, resume: u64) -> Outcome {
         let namespace = String::new();
         let session = name.into();
@@ -308,12 +308,12 @@ impl World {
         );
     }
 
-    /// The messages that the last entry leased.
+    /// The messages that the last Raft entry leased.
     pub fn deliveries(&self) -> Vec<Delivery> {
         self.messages_in_effects(|effect| matches!(effect, Effect::Assigned { .. }))
     }
 
-    /// The messages whose leases the last entry revoked.
+    /// The messages whose leases the last Raft entry revoked.
     pub fn revoked(&self) -> Vec<Delivery> {
         self.messages_in_effects(|effect| matches!(effect, Effect::Revoked { .. }))
     }

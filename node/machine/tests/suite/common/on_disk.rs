@@ -29,7 +29,8 @@ struct OnDisk {
     _dir: tempfile::TempDir,
 }
 
-/// The CPU time that a node takes to apply an entry to these rows, as the minimum of several runs.
+/// The CPU time that a node takes to apply a Raft entry to the state in `rows`, as the minimum of
+/// several runs.
 pub fn time(rows: &MemoryStore, entry: &Bytes, rows_max: u64) -> Duration {
     let once = |_| {
         let disk = OnDisk::new(rows);
@@ -60,7 +61,8 @@ fn append(log: &Log, id: LogId, payload: &Bytes) {
 }
 
 impl OnDisk {
-    /// Writes and flushes the rows, so that an entry finds none of them in memory.
+    /// Writes `rows` to storage and flushes them, so that the measured Raft entry finds none in
+    /// memory.
     fn new(rows: &MemoryStore) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(dir.path()).expect("it is empty");

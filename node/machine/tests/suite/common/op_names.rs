@@ -1,10 +1,10 @@
-//! Checks that a test covers every operation of the table.
+//! Checks that a test covers every kind of state machine operation.
 
 use std::collections::BTreeSet;
 
 use quorate_machine::command::Op;
 
-/// Fails unless every kind of operation is among these.
+/// Fails unless `there` includes every kind of operation.
 #[track_caller]
 pub fn assert_every(there: impl IntoIterator<Item = Op>, what_to_do: &str) {
     let there: BTreeSet<&str> = there.into_iter().map(|op| op.name()).collect();

@@ -194,7 +194,7 @@ impl World {
     }
 }
 
-/// Samples for the golden files and for mutation.
+/// Sample log queue commands, for the golden files and the mutation tests.
 pub fn sample_ops() -> Vec<Op> {
     let sequence = Sequence {
         producer: 7,
@@ -239,7 +239,8 @@ pub fn sample_ops() -> Vec<Op> {
     ]
 }
 
-/// Samples for the fields added in version 7. Apply them after [`sample_ops`].
+/// Sample log queue commands with the fields added in format version 7. Apply them after
+/// [`sample_ops`].
 pub fn version_7_sample_ops() -> Vec<Op> {
     let write = |key: &str, quota_use: QuotaUse| {
         let put = vec![Put {
@@ -269,7 +270,8 @@ pub fn version_7_sample_ops() -> Vec<Op> {
     ]
 }
 
-/// Applies the largest cases, and reports the name of each operation and the rows of its entry.
+/// Applies the worst case of each log queue operation, and calls `each` with its name and the
+/// number of rows that it touched.
 pub fn apply_largest(mut each: impl FnMut(&'static str, u64)) {
     let mut world = World {
         unchecked: true,

@@ -29,7 +29,8 @@ struct Producer {
     epoch: u32,
     serial: u64,
     is_open: bool,
-    /// Each batch of this epoch: its first sequence number, its offset and its records.
+    /// The batches sent in the current producer epoch: the first sequence number, offset and
+    /// records of each.
     sent: Vec<(u32, u64, Vec<Record>)>,
 }
 
@@ -53,8 +54,8 @@ enum Step {
     /// Resends one of a producer's batches, selected by counting back from its last.
     Repeat(u64, usize),
     SkipSequence(u64),
-    /// A batch from the previous producer epoch, or one that is wrong about whether a transaction
-    /// is open.
+    /// Sends an invalid batch: one from the previous producer epoch, or one that is wrong about
+    /// whether a transaction is open.
     Stray(u64, bool),
     /// Begins a transaction, or ends the open one.
     Toggle {
@@ -91,7 +92,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Two of the producers use the same id, and two have the same owner.
+/// A test producer's id and owner. Two producers share an id and two share an owner, to provoke
+/// conflicts.
 fn id_and_owner(by: u64) -> (u64, u64) {
     (by / 2, by % 2)
 }
@@ -234,7 +236,7 @@ impl Model {
             true => (Marker::Commit, Fate::Committed),
             false => (Marker::Abort, Fate::Aborted),
         };
-        // Send the marker twice, as coordinators may.
+        // Send the commit or abort marker twice, as a transaction coordinator may.
         let (id, owner) = id_and_owner(producer);
         (0..2).for_each(|_| {
             drop(world.ok(Mark {
@@ -381,7 +383,7 @@ impl Model {
     }
 
     /// Removes whatever holds compaction back, and checks that it then leaves exactly the latest
-    /// values.
+    /// value of each key.
     fn finish(&mut self, world: &mut World) {
         let open = Vec::from_iter(
             self.producers
@@ -427,7 +429,7 @@ fn settle(world: &mut World, count: u32, outcome: fn(u32) -> Outcome) {
     world.detach(&session).expect("it is attached");
 }
 
-/// The state that a reader of these records ends with.
+/// The latest value of each key, after reading these records in order.
 fn latest_values(records: &[(u64, Record)]) -> BTreeMap<&str, &str> {
     let latest = BTreeMap::from_iter(
         records

@@ -18,7 +18,8 @@ use crate::common::attach;
 const DEAD: &str = "dead";
 const KEYS: u8 = 3;
 const LARGE_BYTES: usize = 600_000;
-/// Less than the size of the latest values of all keys, so that a copy needs its whole allowance.
+/// The namespace's byte quota. It is below the total size of all keys' latest values, so that
+/// forwarded copies need all the extra space that they are allowed.
 const QUOTA_BYTES: u64 = 1_500_000;
 const RETRY_MS: u64 = 3 * LAG_MS;
 

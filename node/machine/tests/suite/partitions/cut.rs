@@ -55,8 +55,8 @@ fn with_key(key: &str) -> Message {
     }
 }
 
-/// Samples for the golden files. They leave a newly partitioned queue that still waits for its old
-/// messages.
+/// Sample commands for the golden files. They leave a newly partitioned queue that still waits for
+/// its older messages to finish.
 pub fn sample_ops() -> Vec<Op> {
     let create = CreateQueue {
         settings: key_order_settings(OnExhausted::Park),
@@ -71,7 +71,7 @@ pub fn sample_ops() -> Vec<Op> {
 }
 
 impl Cluster {
-    /// Gives the partition's consumer this credit, and returns what it holds.
+    /// Gives the consumer in partition `at` this credit, and returns the messages that it holds.
     fn lease_with_credit(&mut self, at: u32, credit: u32) -> Vec<Delivery> {
         let mut held = Vec::new();
         // Attach twice, because an attach lists only the leases granted before it.
@@ -359,7 +359,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Checks each delivery against the order of its key.
+/// One run of a random history, which checks that each key's messages are delivered in order.
 struct Run {
     cluster: Cluster,
     /// By key: how many messages were published, how many have finished, and the last token.

@@ -20,7 +20,8 @@ use crate::exchanges::bind;
 use crate::outbox::{delete, set_limit, target};
 
 impl Cluster {
-    /// A transaction with the routes that the partition's leader gets from partition 0.
+    /// Builds a transaction for partition `at`, including the exchange routes that its leader would
+    /// get from partition 0.
     fn routed_transaction(&self, at: u32, batches: &[&[Message]]) -> Transact {
         let found = read::routing(self.store(0), &partition_namespace(0), &batches.concat())
             .expect("they are valid");
@@ -50,7 +51,8 @@ fn direct_exchange_message(key: &str, body: &str) -> Message {
     }
 }
 
-/// The queue `small` holds one message. Each queue is bound with its name, and with `both`.
+/// A cluster with two queues, of which `small` holds only one message. Each queue is bound with its
+/// own name and with `both` as routing keys.
 fn with_two_queues() -> Cluster {
     let bindings =
         ["small", "large"].map(|queue| [queue, "both"].map(|key| bind("amq.direct", queue, key)));

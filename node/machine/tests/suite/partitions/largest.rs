@@ -43,7 +43,7 @@ fn add_subscriptions(cluster: &mut Cluster) {
     }
 }
 
-/// A relay to partition 0 in which each parcel has a message for every partition.
+/// A relay command to partition 0 in which each batch has a message for every partition.
 fn widest_relay() -> Relay {
     let wide = |number: usize| {
         let all: Vec<_> = (0..PARTITIONS_MAX)
@@ -79,7 +79,8 @@ fn widest_relay() -> Relay {
     }
 }
 
-/// Applies each case, and reports its name, its operation and the rows of its entry.
+/// Applies each worst case, and calls `each` with its name, its operation and the number of rows
+/// that it touched.
 pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     let mut cluster = Cluster::with([plain("jobs").into()]);
     cluster
@@ -117,8 +118,8 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
         )
     });
     let definitions = cluster.relay_of(0, 1, Cargo::Definitions);
-    // Repeat the relay once per definition. An entry applies only some of them, and messages wait
-    // until all have arrived.
+    // Repeat the relay command once per queue definition. A Raft entry applies only some
+    // definitions, and messages wait until all have arrived.
     definitions
         .parcels
         .iter()
@@ -148,7 +149,8 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
 
     run(&mut cluster, "pass on", 0, widest_relay().into());
 
-    // The subscriptions of one queue make its publishes expensive.
+    // Wait for the maximum number of events in `jobs`, whose many subscriptions make each publish
+    // expensive.
     let waits = (0..TRANSACTION_PARTS_MAX).map(|number| wait(&number.to_string(), "jobs", 0));
     cluster.ok(3, steps(3, waits));
     let joins = cluster.relay_of(3, 0, Cargo::Joins);

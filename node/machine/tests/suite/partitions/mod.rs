@@ -30,7 +30,7 @@ use quorate_terms::routing::EXCHANGES;
 
 use crate::common::{World, holder};
 
-/// The shard of each partition of the namespace `default`. Two of them share one.
+/// The shard of each partition of the namespace `default`. Partitions 0 and 2 share a shard.
 const SHARDS: [usize; 4] = [0, 1, 0, 2];
 const PARTITIONS: u32 = SHARDS.len() as u32;
 
@@ -55,7 +55,8 @@ impl Cluster {
         cluster
     }
 
-    /// Applies commands in partition 0, and relays their results.
+    /// Creates a cluster, applies `ops` in partition 0, and relays the results to the other
+    /// partitions.
     fn with(ops: impl IntoIterator<Item = Op>) -> Self {
         Self::new().with_definitions(ops)
     }
@@ -103,7 +104,7 @@ impl Cluster {
         read::waiting(self.store(outbox.source), &outbox.key).expect("memory works")
     }
 
-    /// The relay command for all of an outbox's parcels for `target`.
+    /// The relay command that carries everything in `outbox` to the partition `target`.
     fn relay(&self, outbox: &Outbound, target: u32) -> Relay {
         let some = self
             .waiting_parcels(outbox)
@@ -113,7 +114,8 @@ impl Cluster {
         read::relay(self.store(outbox.source), outbox, target, &numbers).expect("memory works")
     }
 
-    /// Like [`Self::relay`], for the first outbox of `source` with this cargo and target.
+    /// The relay command for the first outbox from partition `source` to `target` that holds this
+    /// kind of item.
     #[track_caller]
     fn relay_of(&self, source: u32, target: u32, cargo: Cargo) -> Relay {
         let is_it = |one: &Outbound| {
@@ -129,13 +131,14 @@ impl Cluster {
         )
     }
 
-    /// Applies a relay. Returns the number below which the target has every parcel, and the refusal
-    /// that blocked the rest.
+    /// Applies a relay command. Returns the sequence number below which the target has accepted
+    /// everything, and the refusal that blocked the rest.
     fn deliver(&mut self, target: u32, relay: &Relay) -> (u64, Option<Refusal>) {
         match self.run(target, relay.clone()) {
             Ok(Reply::Relayed { next, blocked, .. }) => (next, blocked.map(|why| *why)),
             Ok(Reply::Overtaken { next, numbers }) if numbers.is_empty() => (next, None),
-            // The source trims the parcels that were delivered out of order, and sends the rest.
+            // Like a real source partition, drop the batches that were accepted out of order, and
+            // send the rest.
             Ok(Reply::Overtaken { numbers, .. }) => {
                 let mut rest = relay.clone();
                 rest.overtakes = false;
@@ -149,7 +152,8 @@ impl Cluster {
         }
     }
 
-    /// Relays and trims until no more parcels arrive.
+    /// Relays between partitions and removes delivered items from their outboxes, until nothing
+    /// more arrives.
     fn drain(&mut self) {
         let mut has_trimmed = false;
         for outbox in (0..PARTITIONS)
@@ -320,8 +324,8 @@ fn attach(namespace: &str, queue: &str, credit: u32) -> Attach {
     }
 }
 
-/// Samples for the golden files and for mutation. They need a queue `jobs` and partition 1, and
-/// leave a row in each table of partitions.
+/// Sample commands for the golden files and the mutation tests. They need a queue `jobs` and
+/// partition 1, and leave a row in each table that partitions use.
 pub fn sample_ops() -> Vec<Op> {
     let parcel = |number,
                   PublishTo {
@@ -402,7 +406,8 @@ pub fn sample_ops() -> Vec<Op> {
             ..transact(&partition_namespace(1), EXCHANGES, &messages_for(0, "e"))
         }
         .into(),
-        // The definition's parcel number, without and with a preceding `BeginEpoch`.
+        // The relay sequence number of the queue definition: 1 normally, or 1,001 after a
+        // `BeginEpoch`.
         TrimRelayed {
             numbers: vec![1, 1_001],
         }

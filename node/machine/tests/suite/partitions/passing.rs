@@ -1,4 +1,5 @@
-//! Messages that pass through partition 0, and the rotation of messages without a key.
+//! Tests messages that are relayed through partition 0, and the round-robin placement of messages
+//! without a key.
 
 use std::assert_matches;
 
@@ -19,7 +20,8 @@ fn with_two_partitions() -> Cluster {
 }
 
 impl Cluster {
-    /// Publishes in partition 3, and relays the messages to partition 0 without trimming them.
+    /// Publishes in partition 3, and relays the messages to partition 0 without removing them from
+    /// partition 3's outbox.
     fn relay_to_partition_0(&mut self, queue: &str, messages: &[Message]) -> Relay {
         self.ok(3, transact(&partition_namespace(3), queue, messages));
         let outbox = self
@@ -32,7 +34,8 @@ impl Cluster {
         relay
     }
 
-    /// Relays and trims partition 0's parcels for one target.
+    /// Relays partition 0's waiting messages to partition `target`, and removes them from the
+    /// outbox.
     fn forward_to(&mut self, target: u32) {
         let relay = self.relay_of(0, target, Cargo::Placed);
         assert_eq!(self.deliver(target, &relay).1, None);
@@ -44,7 +47,7 @@ impl Cluster {
         );
     }
 
-    /// The indexes of the relay's parcels that have not reached their last partition.
+    /// The indexes of the relay command's batches that have not reached their final partition.
     fn pending_parcel_indexes(&self, relay: &Relay) -> Vec<usize> {
         let numbers: Vec<u64> = relay.parcels.iter().map(|parcel| parcel.number).collect();
         let onward = read::onward(self.store(0), relay, &numbers).expect("the namespace exists");

@@ -1,5 +1,6 @@
-//! Gives a random history to the shards, each of which is compared with the reference model after
-//! every entry. Relays are partial, repeated, late, and out of order between outboxes.
+//! Applies a random history to the shards, and compares each with the reference model after every
+//! Raft entry. Relays between partitions are partial, repeated, late, and reordered across
+//! outboxes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +36,7 @@ const NAMES: [&str; 3] = ["a", "b", DEAD];
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Creates the queue with this many partitions, or raises it to them.
+    /// Creates the queue with this many partitions, or raises its partition count to that.
     Partition(&'static str, u32),
     Change(&'static str, Change),
     /// Publishes in the partition `at`. If that is `None`, the request names no partition.
@@ -48,11 +49,13 @@ enum Step {
     Resend(u32),
     Transact(Option<u32>, Vec<(&'static str, Vec<Message>)>),
     Joins(u32, Vec<Join>),
-    /// Cancels the `Join`'s wait if the flag is set, and otherwise deletes its record.
+    /// In the given partition, cancels the wait for an event if the flag is set, and otherwise
+    /// deletes the fan-in or event.
     Remove(u32, Join, bool),
-    /// A transaction with these `Join`s that also deletes the first one's record.
+    /// A transaction with these changes to fan-ins and events, which also deletes the first one's
+    /// stored state.
     Reuse(u32, Vec<Join>),
-    /// These partitions are down.
+    /// Marks these partitions as down, so that messages without a key avoid them.
     Avoid(BTreeSet<u32>),
     Consume {
         at: u32,
@@ -60,8 +63,8 @@ enum Step {
         count: u32,
         fails: bool,
     },
-    /// Relays the first parcels that some target lacks. The relay arrives now, or only in a later
-    /// step.
+    /// Relays the oldest batches that some target partition lacks. They arrive now, or only at a
+    /// later point in the history.
     Send {
         lane: Index,
         parcels: usize,
@@ -159,11 +162,12 @@ struct Settings {
     max_length: u64,
     /// Whether failed messages are forwarded to [`DEAD`].
     forwards: bool,
-    /// A second subscription, which matches nothing, and whether it is paused.
+    /// Whether the second subscription, which matches no message, is paused. `None` if it does not
+    /// exist.
     spare: Option<bool>,
 }
 
-/// A relay in flight.
+/// A relay command that one partition has sent to another, and that may arrive later.
 #[derive(Clone)]
 struct Flight {
     outbox: Outbound,
@@ -173,13 +177,14 @@ struct Flight {
 
 struct Run {
     cluster: Cluster,
-    /// The messages that have arrived: their source, their number there and their target.
+    /// The relayed messages that have arrived, each as source partition, relay sequence number and
+    /// target partition.
     arrived: BTreeSet<(u32, u64, u32)>,
     flights: Vec<Flight>,
-    /// The acknowledgements that sources have received: by source, outbox and target, the number
-    /// below which every parcel has arrived.
+    /// The acknowledgements that source partitions have received: by source, outbox and target, the
+    /// sequence number below which everything has arrived.
     acked: BTreeMap<(u32, Bytes, u32), u64>,
-    /// By partition: the last batch of its producer.
+    /// The last batch that each partition's producer published, by partition.
     sessions: Vec<Publish>,
     published: u32,
 }
@@ -480,7 +485,8 @@ impl Run {
         parcel.targets.contains(&target) && next.is_none_or(|next| *next < parcel.numbers.end)
     }
 
-    /// The relays that could be sent now, with at most `limit` parcels each.
+    /// The relay commands that could be sent between partitions now, with at most `limit` batches
+    /// each.
     fn sendable_relays(&self, limit: usize) -> Vec<Flight> {
         let mut all = Vec::new();
         for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
@@ -567,8 +573,9 @@ impl Run {
         }
     }
 
-    /// Relays and trims everything. Four rounds are enough for a definition, a join, a message that
-    /// partition 0 passes on, and its arrival.
+    /// Delivers all pending traffic between partitions. Four rounds cover the longest chain: a
+    /// queue definition, a change to a fan-in or event, a message that partition 0 passes on, and
+    /// its arrival.
     fn drain(&mut self) {
         for _ in 0..4 {
             self.sendable_relays(usize::MAX)

@@ -1,4 +1,4 @@
-//! Tests how messages and definitions get from one partition to another.
+//! Tests how messages and queue definitions are relayed from one partition to another.
 
 use std::assert_matches;
 
@@ -31,7 +31,7 @@ impl Cluster {
             .is_some()
     }
 
-    /// Returns the producer and its epoch.
+    /// Opens a producer session in partition `at`. Returns its id and epoch.
     fn open(&mut self, at: u32) -> (u64, u64) {
         let open = OpenProducer {
             namespace: partition_namespace(at),

@@ -1,5 +1,5 @@
-//! Restores partition 0 alone, and checks that the others lose nothing and give it their
-//! definitions.
+//! Restores partition 0 alone from a backup, and checks that the other partitions lose nothing and
+//! send it their queue definitions.
 
 use std::collections::BTreeMap;
 
@@ -269,7 +269,8 @@ enum Step {
     Limit(u64),
 }
 
-/// Each step, and whether everything is relayed before the next.
+/// Generates up to four changes to the queue, each with a flag: whether to deliver all pending
+/// traffic between partitions first.
 fn steps() -> impl Strategy<Value = Vec<(Step, bool)>> {
     let name = || sample::select(&["a", "b", "c"][..]);
     let step = prop_oneof![

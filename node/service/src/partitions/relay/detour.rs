@@ -1,4 +1,5 @@
-//! Sends a relay through another node when this one cannot reach the target's leader.
+//! Relays to another partition through a third node, when this node cannot reach that partition's
+//! leader.
 //!
 //! One broken link between two leaders causes no election, so their partitions would otherwise
 //! stall until it is repaired.
@@ -21,8 +22,9 @@ use crate::shards::ShardId;
 const DETOUR_TTL: Duration = Duration::from_secs(5);
 
 impl Service {
-    /// Like [`Self::deliver`], but may send through another node. It searches for a new detour only
-    /// if `may_search` is set, because a search would delay the first report that a target is down.
+    /// Delivers a relay command like [`Self::deliver`], but may send it through a third node. It
+    /// searches for a new such node only if `may_search` is set, because a search would delay the
+    /// first report that a target is down.
     pub(super) async fn deliver_with_detour(
         &self,
         served: &Served,

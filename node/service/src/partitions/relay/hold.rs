@@ -23,16 +23,17 @@ use crate::error::CommandError;
 use crate::served::Served;
 use crate::served::silence::Silence;
 
-/// The value of a probe's `source` if the held message has no target partition yet. Only messages
-/// that also have no target partition yet then count as earlier.
+/// The target partition to name in a probe about a held-back message that has not been assigned to
+/// a partition yet. Only other unassigned messages then count as earlier.
 const UNPLACED: u32 = u32::MAX;
 /// The timeout for probing a source partition: enough for a direct call to time out and for a retry
 /// through another node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(7);
 
 impl Served {
-    /// Lists a partition's message outboxes, each with the number of the first parcel that the
-    /// target has not accepted. Skips outboxes that are blocked by a quota.
+    /// Lists a partition's message outboxes to other partitions, each with the sequence number of
+    /// its first batch that the target has not accepted. Skips outboxes that are blocked by a
+    /// quota.
     fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
         let state = self.shard.state().read();
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
@@ -48,8 +49,8 @@ impl Served {
         outboxes.into_iter().filter_map(oldest).collect()
     }
 
-    /// Marks the join steps whose messages could overtake this partition's unsent messages for the
-    /// same queue.
+    /// Flags the relayed changes to fan-ins and events whose resulting messages could overtake this
+    /// partition's unsent messages for the same queue.
     pub(super) fn mark_overtaking(&self, joins: &Outbound, steps: &mut [Parcel]) {
         let unsent = self.oldest_unsent(&bind(&joins.namespace, joins.source));
         if unsent.is_empty() {
@@ -68,14 +69,14 @@ impl Served {
         }
     }
 
-    /// Answers a probe for this partition's oldest unsent parcel for a queue. The response's `next`
-    /// is the parcel's number. The probe's `source` field carries the held message's target
-    /// partition.
+    /// Answers a probe for this partition's oldest unrelayed batch for a queue. The response's
+    /// `next` is that batch's sequence number. The probe's `source` field carries the target
+    /// partition of the message that is held back for it.
     pub(super) async fn answer_oldest_unsent_probe(
         &self,
         question: &Relay,
     ) -> Result<RelayResponse, CommandError> {
-        // Wait for a read barrier, because a new leader may not have applied the parcel yet.
+        // Wait for a read barrier, because a new leader may not have applied the batch yet.
         self.shard.read(|_| ()).await?;
         let mut unsent = self.oldest_unsent(&question.namespace);
         unsent.retain(|(outbox, _)| {
@@ -91,8 +92,8 @@ impl Served {
 }
 
 impl Service {
-    /// Truncates a relay before the first message that is held back for earlier ones. If no parcel
-    /// is left to send, fails with the reason.
+    /// Truncates a relay command before the first message that must wait for another partition's
+    /// earlier messages. Fails with the reason if nothing is left to send.
     pub(super) async fn truncate_at_held(
         &self,
         served: &Served,
@@ -134,8 +135,8 @@ impl Service {
             queue: outbox.queue.clone(),
             ..Relay::default()
         };
-        // Probe even a source that missed earlier probes: it may be back, and have just sent this
-        // join step.
+        // Probe even a source partition that missed earlier probes: it may be back, and have just
+        // sent this change to a fan-in or event.
         let directory = &self.0.directory;
         let shard = directory.catalogue().shard_of(&question.namespace);
         let asked = self.deliver_with_detour(served, question, Purpose::Probe, true);

@@ -23,13 +23,14 @@ use crate::served::Served;
 /// A relay without progress for this long counts as stuck. This bounds the wait for an unresponsive
 /// target, whose outbox is marked as blocked only later.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// How long a transaction waits for earlier join steps to be relayed. It is short because the other
-/// transactions on the same stream wait too.
+/// How long a transaction waits for earlier changes to fan-ins and events to be relayed. It is
+/// short because the other transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
 
 impl Served {
-    /// Waits until the partition that owns the outbox `joins` has relayed its messages in the range
-    /// `numbers`. Ignores blocked outboxes, and gives up if nothing moves for [`STUCK_AFTER`].
+    /// Waits until the partition that owns the outbox `joins` has relayed its other messages with
+    /// sequence numbers in `numbers`. Ignores blocked outboxes, and gives up if nothing moves for
+    /// [`STUCK_AFTER`].
     pub(super) async fn await_earlier_parcels(&self, joins: &Outbound, numbers: Range<u64>) {
         let namespace = bind(&joins.namespace, joins.source);
         let mut changes = self.shard.hub.transit_changes();
@@ -55,8 +56,8 @@ impl Served {
                     .lock()
                     .contains_key(&(outbox.key.clone(), outbox.target))
         });
-        // Skip the parcels that partition 0 has already accepted: the join step's message will
-        // queue behind them there.
+        // Skip the batches that partition 0 has already accepted: the message that the fan-in or
+        // event publishes will queue behind them there.
         let each = |outbox: &Outbound| {
             let first = self
                 .accepted_below(outbox)
@@ -67,9 +68,10 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
-    /// Waits for the relayed join steps that a transaction's messages would overtake. If they take
-    /// too long, the client has to resend the transaction. Once they count as stuck, a different
-    /// refusal tells a worker to set the transaction aside and continue with other keys.
+    /// Waits for relayed changes to fan-ins and events that a transaction's messages would
+    /// otherwise overtake. If they take too long, the client has to resend the transaction. Once
+    /// they count as stuck, a different refusal tells a worker to set the transaction aside and
+    /// continue with other keys.
     pub(super) async fn await_joins(
         &self,
         namespace: &str,

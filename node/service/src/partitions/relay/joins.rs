@@ -64,8 +64,8 @@ impl Service {
                 Ok(())
             };
         }
-        // Tell the probes which joins the transaction also deletes. The flags are cleared again
-        // before the transaction is proposed.
+        // Tell the probes which fan-ins and events the transaction also deletes. The flags are
+        // cleared again before the transaction is proposed.
         for put in all.put.iter().filter(|put| put.delete) {
             let keeps_open = Join::is_continued(&all.joins, &put.key);
             for join in all.joins.iter_mut().filter(|join| join.key == put.key) {
@@ -106,8 +106,8 @@ impl Service {
     ) -> Result<(), CommandError> {
         let own = split(namespace).1.unwrap_or(0);
         self.check_no_removal(served, namespace, join).await?;
-        // If this partition already knows where the join is stored, skip the probe: the state
-        // machine checks the step.
+        // If this partition already knows where the fan-in or event is stored, skip the probe: the
+        // state machine validates the change.
         let local =
             read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
         if local == Some(own) || own == 0 && local.is_some() {
@@ -121,9 +121,9 @@ impl Service {
         };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
-        // A client from before version 7 may have stored the join in another shard, so search them.
-        // A wait needs no search: it runs in its message's partition, where such a client's signal
-        // is stored too.
+        // A client from before format version 7 may have stored the fan-in or event in another
+        // shard, so search them. A wait needs no search: it runs in its message's partition, where
+        // such a client's signal is stored too.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
             let shards = self.other_shards(namespace);
             let each = shards
@@ -147,8 +147,8 @@ impl Service {
                 return Err(Unavailable::ShardDown(shard).into());
             }
         }
-        // A new fan-in or event also uses a key in this partition, so check the key quota. The byte
-        // quota is not checked, because the step's own ack may free enough bytes.
+        // A new fan-in or event also uses a KV key in this partition, so check the key quota. The
+        // byte quota is not checked, because the transaction's own ack may free enough bytes.
         if has_first_answered
             && answer.home.is_none()
             && let Err(ReadError::Refused(refusal @ Refusal::QuotaReached { what: "keys", .. })) =
@@ -159,8 +159,8 @@ impl Service {
         join.home = answer.home.unwrap_or(0);
         let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
         match probe::check_refusal(&answer, &join.queue) {
-            // Accept the join step despite a full relay backlog, because it may be what drains the
-            // backlog.
+            // Accept the change to the fan-in or event despite a full relay backlog, because it may
+            // be what drains the backlog.
             Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),
             checked => Ok(checked?),
         }
@@ -185,8 +185,8 @@ impl Service {
         shards
     }
 
-    /// Asks a partition's shard whether it stores a join (a fan-in or an event), and would accept
-    /// this step.
+    /// Asks a partition's shard whether it stores a fan-in or event, and would accept this change
+    /// to it.
     pub(super) async fn probe_join(
         &self,
         served: &Served,
@@ -228,7 +228,8 @@ impl Service {
         self.ask_shard(served, command).await
     }
 
-    /// Sends a probe, unless its shard is known to be down.
+    /// Sends a probe about a fan-in or event to another shard, unless that shard is known to be
+    /// down.
     async fn ask_shard(&self, served: &Served, command: Relay) -> Result<RelayResponse, Silence> {
         let shard = self.0.directory.catalogue().shard_of(&command.namespace);
         if served.relays.silent.is_skipped(shard) {

@@ -38,12 +38,13 @@ pub(crate) const CALL_WAIT: Duration = Duration::from_secs(2);
 /// How long a batch in a producer stream waits for its messages to reach other partitions. It is
 /// longer than [`CALL_WAIT`], because a timeout ends the whole stream.
 pub(crate) const STREAM_WAIT: Duration = Duration::from_secs(5);
-/// An outbox that has been blocked for this long gets a warning.
+/// An outbox to another partition is reported in a warning once it has been blocked for this long.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 const WARNINGS_MAX: usize = 16;
 
 impl Served {
-    /// Waits up to `patience` for this shard's messages in `span` to reach their partitions.
+    /// Waits up to `patience` for this shard's relayed messages with sequence numbers in `span` to
+    /// reach their partitions.
     async fn await_relayed(&self, span: Span, patience: Duration) -> Result<(), CommandError> {
         let mut changes = self.shard.hub.transit_changes();
         let deadline = Instant::now() + patience;
@@ -70,7 +71,8 @@ impl Served {
         }
     }
 
-    /// Whether the messages in `span` wait in an outbox whose last relay was not accepted.
+    /// Whether the messages with relay sequence numbers in `span` wait in an outbox whose target
+    /// did not accept the last attempt.
     pub(crate) fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
         let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else {
             return Ok(false);
@@ -84,8 +86,8 @@ impl Served {
             .is_some())
     }
 
-    /// The number of messages in all outboxes, and how long the oldest blocked outbox has made no
-    /// progress.
+    /// The number of messages waiting to be relayed to other partitions, and how long the oldest
+    /// blocked outbox has made no progress.
     pub(crate) fn transit_totals(&self) -> Result<(u64, Duration), ReadError> {
         let all = read::outboxes(&self.shard.state().read(), None)?;
         let blocked = self
@@ -103,8 +105,8 @@ impl Served {
 }
 
 impl Service {
-    /// Waits until a request's messages have arrived, so that nothing published after the request's
-    /// response overtakes them.
+    /// Waits until a request's messages have reached their partitions, so that nothing published
+    /// after the request's response overtakes them.
     pub(crate) async fn await_transit(
         &self,
         context: &Context,
@@ -115,8 +117,9 @@ impl Service {
             Some(span) => {
                 let served = context.served()?;
                 let moved = served.shard.await_departure(context.namespace());
-                // If a split moves the namespace away, the outcome is unknown: its outboxes here
-                // are then deleted whether or not the messages have arrived.
+                // If a shard split moves the namespace away, the outcome is unknown: its outboxes
+                // in this shard are then deleted whether or not the messages have reached their
+                // partitions.
                 let arrived = tokio::select! {
                     biased;
                     () = Box::pin(moved) => Err(CommandError::Unknown),
@@ -170,7 +173,8 @@ impl Service {
         Ok(self.await_definitions(context, queue).await.map_err(busy)?)
     }
 
-    /// The number of a queue's messages that are in transit from the context's partition.
+    /// The number of a queue's messages that wait to be relayed from the request's partition to
+    /// another.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -187,9 +191,9 @@ impl Service {
             .sum())
     }
 
-    /// Warnings about blocked outboxes of the context's partition that affect a queue. A
-    /// partitioned queue shows all outboxes, because the messages that its handlers and forward
-    /// rules publish to other queues cannot be attributed to it.
+    /// Warnings about blocked outboxes from the request's partition to others that affect a queue.
+    /// A partitioned queue shows all such outboxes, because the messages that its handlers and
+    /// forward rules publish to other queues cannot be attributed to it.
     pub(crate) fn transit_warnings(
         &self,
         context: &Context,

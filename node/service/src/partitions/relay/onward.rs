@@ -18,14 +18,15 @@ use crate::Service;
 use crate::error::CommandError;
 use crate::served::Served;
 
-/// How long a relay's target waits for the parcels that it passes on to reach their final
+/// How long a partition that passes relayed batches on waits for them to reach their final
 /// partitions, before it reports them as pending.
 const ONWARD_WAIT: Duration = Duration::from_millis(250);
-/// The pause between polls for pending parcels. It grows to [`RETRY_MAX`] while nothing changes.
+/// The initial pause between polls for relayed batches that have not reached their final
+/// partitions. It grows to [`RETRY_MAX`] while nothing changes.
 const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 impl Served {
-    /// Returns the parcel number below which the outbox's target partition has accepted everything.
+    /// The relay sequence number below which the outbox's target partition has accepted everything.
     pub(super) fn accepted_below(&self, outbox: &Outbound) -> u64 {
         self.relays
             .taken
@@ -35,8 +36,8 @@ impl Served {
             .unwrap_or(0)
     }
 
-    /// Waits briefly for the forwarded `parcels` to arrive, except blocked ones. Returns the
-    /// parcels that are still in transit.
+    /// Waits briefly for the batches that this partition passed on to reach their final partitions,
+    /// unless they are blocked. Returns those that have not arrived.
     pub(super) async fn await_onward(
         &self,
         outbox: &Relay,
@@ -57,7 +58,8 @@ impl Served {
         }
     }
 
-    /// Removes relayed parcels from their outbox. Returns whether that succeeded.
+    /// Removes the delivered batches with these sequence numbers from their outbox. Returns whether
+    /// that succeeded.
     pub(super) async fn trim(&self, numbers: &[u64]) -> bool {
         for some in numbers.chunks(RELAY_PARCELS_MAX) {
             let command = TrimRelayed {
@@ -123,8 +125,8 @@ impl Service {
         }
     }
 
-    /// Asks the target about its accepted parcels page by page, and trims the parcels that have
-    /// reached their final partitions. Never returns.
+    /// Asks the target partition about the batches that it has accepted, page by page, and removes
+    /// from the outbox those that have reached their final partitions. Never returns.
     async fn poll_and_trim_accepted(&self, served: &Served, outbox: &Outbound) {
         let mut first = 0;
         let mut end = 0;

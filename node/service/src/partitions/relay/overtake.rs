@@ -1,6 +1,7 @@
-//! Lets child runs, signals and commands overtake earlier parcels in their outbox that the target
-//! workflow refuses. Otherwise a new run that is blocked by a quota would hold up the runs that
-//! could free space. The state machine's `ops/partitioned/overtake.rs` receives them.
+//! Lets child workflow runs, signals, cancels and resumes overtake earlier messages in their outbox
+//! to another partition, when the target workflow refuses those. Otherwise a new run that is
+//! blocked by a quota would hold up the runs that could free space. The state machine's
+//! `ops/partitioned/overtake.rs` receives them.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +15,13 @@ use super::Purpose;
 use crate::Service;
 use crate::served::Served;
 
-/// After scanning an outbox for parcels that may overtake, pause for this multiple of the scan's
-/// duration, because each scan reads the whole outbox.
+/// After scanning a blocked outbox for workflow messages that may skip ahead, pause for this
+/// multiple of the scan's duration, because each scan reads the whole outbox.
 const PAUSE_FACTOR: u32 = 4;
 
 impl Served {
-    /// Builds a relay command for `target` with as many of the parcels in `numbers` as fit.
+    /// Builds a relay command for partition `target`, with as many as fit of the outbox's batches
+    /// whose sequence numbers are in `numbers`.
     pub(super) fn build_relay(&self, outbox: &Outbound, target: u32, numbers: &[u64]) -> Relay {
         let known = self.relays.overtaking.lock().get(&outbox.key).copied();
         let command = read::relay(&self.shard.state().read(), outbox, target, numbers);
@@ -29,8 +31,8 @@ impl Served {
         }
     }
 
-    /// Deletes from the outbox the parcels that the target has accepted out of order. Returns
-    /// whether that succeeded.
+    /// Deletes from the outbox the batches that the target partition has accepted out of order.
+    /// Returns whether that succeeded.
     pub(super) async fn trim_overtaken(&self, outbox: &Outbound, numbers: &[u64]) -> bool {
         let Some(last) = numbers.last() else {
             return true;
@@ -45,8 +47,8 @@ impl Served {
 }
 
 impl Service {
-    /// Scans a blocked outbox from parcel `first`, and relays the parcels that may overtake the
-    /// refused ones. Does nothing if the last scan was too recent.
+    /// Scans a blocked outbox from sequence number `first`, and relays the workflow messages that
+    /// may overtake the refused ones. Does nothing if the last scan was too recent.
     pub(super) async fn relay_past_refused(&self, served: &Served, outbox: &Outbound, first: u64) {
         let all = &served.relays.overtaking;
         let begun = Instant::now();
@@ -69,9 +71,9 @@ impl Service {
         all.lock().entry(outbox.key.clone()).or_default().due = Some(due);
     }
 
-    /// Relays the parcels in `page` that may overtake, and leaves the rest in `page`. `held` has
-    /// the ordering keys of the parcels still waiting in earlier pages. Returns false if the
-    /// outcome of a relay is unknown.
+    /// Relays the batches in `page` that may overtake refused ones, and leaves the rest in `page`.
+    /// `held` has the ordering keys of the batches still waiting in earlier pages. Returns false if
+    /// the outcome of a relay is unknown.
     async fn relay_overtaking(
         &self,
         served: &Served,
@@ -111,8 +113,8 @@ impl Service {
     }
 }
 
-/// The numbers of the parcels that may overtake: no earlier parcel, here or in `held`, shares one
-/// of their `sequences` (hashed ordering keys).
+/// The sequence numbers of the batches that may be relayed out of order, because no earlier batch
+/// in `page` or `held` shares one of their hashed ordering keys.
 fn first_of_sequences(page: &[Queued], held: &BTreeSet<u64>) -> Vec<u64> {
     let mut seen = BTreeSet::<u64>::new();
     let mut numbers = Vec::new();

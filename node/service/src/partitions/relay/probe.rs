@@ -34,30 +34,32 @@ const CACHE_TTL: Duration = Duration::from_secs(10);
 /// The total timeout for the probes about one fan-in or event.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENCY_MAX: usize = 16;
-// Refusal codes in a response's `next`. With any other value, `blocked` says why the message is
-// invalid.
-/// The queue does not exist.
+// Refusal code: the queue does not exist. A probe's response carries such codes in `next`. With an
+// unlisted code, `blocked` says why the message is invalid.
 const NO_QUEUE: u64 = 1;
-/// The exchange in `blocked` does not exist.
+/// Refusal code: the exchange does not exist. `RelayResponse::blocked` holds its name.
 const NO_EXCHANGE: u64 = 2;
-/// The binding or route of the queue in `blocked` is stopped.
+/// Refusal code: a queue's binding or route is stopped, because its owner lacks permission.
+/// `RelayResponse::blocked` holds the queue's name.
 const STOPPED: u64 = 3;
-/// A join step does not match the stored state of its fan-in or event.
+/// Refusal code: a change to a fan-in or event conflicts with its stored state.
 const UNFIT_STEP: u64 = 4;
 const KEY_QUOTA: u64 = 5;
 const BYTE_QUOTA: u64 = 6;
-/// The queue's relay backlog is full. `pending` holds the target partition, message count and byte
-/// count.
+/// Refusal code: too many of the queue's messages wait to be relayed. `RelayResponse::pending`
+/// holds the target partition, message count and byte count.
 const BACKLOG: u64 = 7;
-/// Not a refusal: the shard is relaying a step or a removal of the fan-in or event.
+/// Probe result, not a refusal: the shard is still relaying a change to the fan-in or event, or its
+/// removal.
 pub(super) const IN_TRANSIT: u64 = 8;
-/// Not a refusal: this partition has no record of the fan-in or event, but a record from before
-/// version 7 may be in any partition.
+/// Probe result, not a refusal: this partition does not store the fan-in or event, but one from
+/// before format version 7 may be in any partition.
 pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
-/// Not a refusal: a step could still complete the fan-in or event.
+/// Probe result, not a refusal: the fan-in or event is still open, so that a finished part or a
+/// signal could complete it.
 pub(super) const AWAITS_STEP: u64 = 10;
 
-/// What partition 0 knows about a transaction's targets.
+/// What partition 0 reports about the queues that a transaction publishes to.
 #[derive(Default)]
 pub(crate) struct Routes {
     pub subjects: Vec<SubjectRoute>,
@@ -67,8 +69,9 @@ pub(crate) struct Routes {
 }
 
 impl Service {
-    /// Refuses a transaction with messages that partition 0 could not pass on. Otherwise applies
-    /// the exchanges' delays to the messages, and returns their routes.
+    /// Asks partition 0 about a transaction's messages, and refuses the transaction if they could
+    /// not be delivered. Otherwise applies the exchanges' delays to the messages, and returns their
+    /// routes.
     pub(crate) async fn probe(
         &self,
         context: &Context,
@@ -78,8 +81,9 @@ impl Service {
         let (_, Some(1..)) = split(context.namespace()) else {
             return Ok(Routes::default());
         };
-        // Only a transaction that both settles and publishes can overtake a relayed join step. Any
-        // other follows a response that already waited for the step to arrive.
+        // Only a transaction that both settles and publishes can overtake a relayed change to a
+        // fan-in or event. Any other follows a response that already waited for that change to
+        // arrive.
         if !all.settle.is_empty() && !all.publish.is_empty() {
             served.await_joins(context.namespace(), all).await?;
         }
@@ -125,8 +129,8 @@ impl Service {
             .try_collect::<Vec<_>>();
         match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
             Ok((mut each, mut routes)) => {
-                // A join checks its target queue itself, so these probes only fetch the schema
-                // rules, and ignore refusals.
+                // A fan-in or event checks its target queue itself, so these probes only fetch the
+                // schema rules, and ignore refusals.
                 for queue in joined {
                     let encoded = placeholder_message().encode_to_vec().into();
                     match self
@@ -408,7 +412,7 @@ pub(super) fn check_refusal(answer: &RelayResponse, queue: &str) -> Result<(), R
     })
 }
 
-/// Answers a probe, in partition 0.
+/// In partition 0, answers another partition's probe about whether its messages would be accepted.
 pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
     let Parcel {
         lengths,

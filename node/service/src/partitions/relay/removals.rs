@@ -1,4 +1,5 @@
-//! Keeps the steps of a fan-in or an event in order with its removals (deletions and cancels).
+//! Keeps the changes to a fan-in or an event (its steps) in order with its removals (deletions and
+//! cancels).
 //!
 //! A request waits while another partition relays a step or removal of the same fan-in or event
 //! that the request must not overtake. A shard that is down is skipped, unless the request deletes
@@ -25,13 +26,13 @@ use crate::served::silence::Silence;
 use crate::shards::ShardId;
 use crate::{Context, Service};
 
-/// The `kind` of a probe that asks whether a join's steps or removals are in transit. The default
-/// kind asks only about removals.
+/// The `kind` of a probe that asks whether any changes to a fan-in or event, or its removal, are
+/// still being relayed. The default kind asks only about removals.
 const WITH_STEPS: JoinKind = JoinKind::Wait;
 /// The `kind` of a probe that asks whether an event's signals or removals are in transit.
 const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
-/// How long the answer to a probe waits for join steps in transit to arrive. It must be well below
-/// [`probe::TIMEOUT`].
+/// How long the answer to a probe waits for relayed changes to a fan-in or event to arrive. It must
+/// be well below [`probe::TIMEOUT`].
 const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 
@@ -52,8 +53,8 @@ impl Transaction {
 }
 
 impl Service {
-    /// Postpones a transaction that deletes or cancels a fan-in or an event while steps for it are
-    /// still in transit.
+    /// Postpones a transaction that deletes or cancels a fan-in or an event while changes to it are
+    /// still being relayed.
     pub(crate) async fn check_removal_order(
         &self,
         context: &Context,
@@ -70,8 +71,8 @@ impl Service {
         probe::fail_unless_committed(&context.served()?.shard, all, error).await
     }
 
-    /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or the
-    /// message that waits for it is rescheduled.
+    /// Checks that no change to the fan-in or event `key` is still being relayed, before it is
+    /// removed or the message that waits for it is rescheduled.
     pub(crate) async fn check_no_step(
         &self,
         context: &Context,
@@ -89,8 +90,8 @@ impl Service {
             .await
     }
 
-    /// Checks that a join step would not overtake a removal of its fan-in or event. While partition
-    /// 0 is down, the step waits only for other partitions' removals and signals.
+    /// Checks that a change to a fan-in or event would not overtake its relayed removal. While
+    /// partition 0 is down, the change waits only for other partitions' removals and signals.
     pub(super) async fn check_no_removal(
         &self,
         served: &Served,
@@ -146,8 +147,9 @@ impl Service {
     }
 }
 
-/// Decides from the shards' responses whether a request may proceed. An outage is reported as
-/// backpressure, so it does not use up a message's attempts.
+/// Decides whether a request on a fan-in or event may proceed, from the shards' reports of what
+/// they are still relaying for it. An outage is reported as backpressure, so it does not use up a
+/// message's attempts.
 fn check_answers(
     question: &Join,
     first: ShardId,
@@ -191,13 +193,14 @@ fn build_probe(key: &str) -> Join {
     }
 }
 
-/// Whether `join` is a probe built by [`build_probe`]. No valid step has this form.
+/// Whether `join` is a probe built by [`build_probe`]. No valid change to a fan-in or event has
+/// this form.
 pub(super) fn is_probe(join: &Join) -> bool {
     join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
 }
 
-/// Answers another shard's probe for join steps in transit. It waits only for those already in the
-/// outboxes, since a busy fan-in or event always has newer ones.
+/// Answers another shard's probe for changes to a fan-in or event that are still being relayed. It
+/// waits only for those already in the outboxes, since a busy one always has newer changes.
 pub(super) async fn answer(
     served: &Served,
     namespace: &str,
@@ -231,9 +234,9 @@ pub(super) async fn answer(
     })
 }
 
-/// Finds the last join step below `end` that matches the probe and that the target has not
-/// accepted. Accepted steps are skipped, because they stay in the outbox for as long as their
-/// messages wait for a full queue.
+/// Finds the last relayed change to a fan-in or event, numbered below `end`, that matches the probe
+/// and that the target has not accepted. Accepted changes are skipped, because they stay in the
+/// outbox for as long as their messages wait for a full queue.
 fn last_unaccepted(
     served: &Served,
     outbox: &Outbound,

@@ -23,8 +23,8 @@ use crate::{Context, Service};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Service {
-    /// Gets a schema from partition 0. With `of_queue`, it must be a version of that queue's
-    /// subject.
+    /// Fetches a schema from partition 0. If `of_queue` is set, the schema must be a version of
+    /// that queue's schema subject.
     pub(crate) async fn fetch_schema(
         &self,
         namespace: &str,

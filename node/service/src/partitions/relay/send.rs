@@ -29,12 +29,13 @@ const IN_FLIGHT_MAX: usize = 32;
 pub(super) const RETRY_MIN: Duration = Duration::from_millis(20);
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// The result of one relay.
+/// The result of one attempt to relay batches from an outbox to a target partition.
 pub(super) struct Sent {
     target: u32,
-    /// The target has accepted every parcel below this number.
+    /// The target partition has accepted every batch below this relay sequence number.
     pub(super) next: u64,
-    /// The accepted parcels whose messages the target still has to pass on.
+    /// The sequence numbers of accepted batches whose messages the target still has to pass on to
+    /// other partitions.
     pub(super) pending: Vec<u64>,
 }
 
@@ -45,7 +46,8 @@ impl Served {
 }
 
 impl Service {
-    /// Relays the shard's outboxes whenever this node leads the shard.
+    /// Sends the contents of the shard's outboxes to other partitions, whenever this node leads the
+    /// shard.
     pub(crate) async fn keep_relaying(self, served: Arc<Served>) {
         let mut leadership = served.shard.leadership.clone();
         while leadership.wait_for(|now| now.mine).await.is_ok() {
@@ -86,7 +88,8 @@ impl Service {
         }
     }
 
-    /// Relays an outbox until it is empty, then returns its key.
+    /// Relays an outbox's contents to other partitions until it is empty, then returns the outbox's
+    /// key.
     async fn drain_outbox(&self, served: &Served, outbox: Outbound) -> Bytes {
         match outbox.cargo.is_passed_on() {
             true => self.drain_multi_hop_outbox(served, &outbox).await,
@@ -103,7 +106,8 @@ impl Service {
         outbox.key
     }
 
-    /// Empties an outbox whose targets store the parcels instead of passing them on.
+    /// Empties an outbox whose target partitions store the relayed items themselves, instead of
+    /// passing them on.
     async fn drain_direct_outbox(&self, served: &Served, outbox: &Outbound) {
         let mut changes = served.shard.hub.transit_changes();
         let mut next = BTreeMap::new();
@@ -168,7 +172,8 @@ impl Service {
         turns.entry(shard).or_insert_with(new).clone()
     }
 
-    /// Sends one relay to `target`, with as many of the first parcels in `numbers` as fit.
+    /// Sends one relay command to partition `target`, with as many as fit of the first batches
+    /// whose sequence numbers are in `numbers`.
     pub(super) async fn send(
         &self,
         served: &Served,
@@ -249,7 +254,7 @@ impl Service {
         }
     }
 
-    /// Hands a command to the leader of its target, on this node or another.
+    /// Hands a relay command to the leader of its target partition, on this node or another.
     pub(super) async fn deliver(
         &self,
         command: Relay,
@@ -266,8 +271,8 @@ impl Service {
     }
 }
 
-/// Sorts the waiting parcels into those that have reached all their targets and, for each target,
-/// those that it still lacks.
+/// Sorts an outbox's waiting items into those that have reached all their target partitions and,
+/// for each target, those that it still lacks.
 fn split_by_arrival(
     waiting: &[Waiting],
     next: &BTreeMap<u32, u64>,

@@ -21,12 +21,13 @@ use crate::shards::{FIRST, Throttle};
 /// Why a partition sends a [`Relay`] to another.
 #[derive(Clone)]
 pub enum Purpose {
-    /// The target should store the relay's parcels.
+    /// The target partition should store the relayed items.
     Store,
-    /// The source only asks whether the first parcel would be accepted, or which of the target's
-    /// waiting parcels is the oldest.
+    /// The source partition only asks whether the first batch would be accepted, or which of the
+    /// target's own unrelayed batches is the oldest.
     Probe,
-    /// The source asks which of these accepted parcels have not reached their final partition.
+    /// The source partition asks which of these accepted batches have not reached their final
+    /// partition.
     Follow(Vec<u64>),
     /// The source asks partition 0 for the schema with this id.
     Schema(u32),
@@ -49,7 +50,8 @@ impl Purpose {
         }
     }
 
-    /// The reverse of [`Self::of`].
+    /// Builds the peer request that carries `command` with this purpose. The reverse of
+    /// [`Self::of`].
     pub(super) fn request(self, command: &Relay) -> RelayRequest {
         let mut request = RelayRequest {
             command: command.encode_to_vec().into(),
@@ -67,7 +69,7 @@ impl Purpose {
 }
 
 impl Service {
-    /// Serves another partition's relay.
+    /// Handles a relay command from another partition.
     ///
     /// # Errors
     /// See [`CommandError`]. The source then resends the relay.
@@ -186,9 +188,10 @@ impl Service {
                     return Err(CommandError::Internal(problem.into()));
                 }
             };
-        // Before version 7, a source trims and confirms all accepted parcels, so their messages
-        // must arrive before this responds. For a named queue, `pending` below checks the arrival
-        // instead, because the span may include the source's own parcels.
+        // Before format version 7, a source partition confirms all accepted batches to its clients,
+        // so their messages must reach their final partitions before this responds. For a named
+        // queue, `pending` below checks that instead, because the span may include the source's own
+        // batches.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.
             served

@@ -158,7 +158,7 @@ pub fn sample_ops() -> Vec<Op> {
     ]
 }
 
-/// Generates a `Join` for one of two fan-ins or three events, with a short timeout.
+/// Generates a change to one of two fan-ins or three events, with a short timeout.
 pub fn any_step(queues: &'static [&'static str]) -> impl Strategy<Value = Join> + Clone {
     let of = prop_oneof![9 => Just(2), 1 => Just(3)];
     let place = (
@@ -214,7 +214,8 @@ fn start() -> Cluster {
 }
 
 impl Cluster {
-    /// Commits one `Join` in the partition `at`, and relays everything.
+    /// Commits one change to a fan-in or event in partition `at`, and delivers all resulting
+    /// traffic between partitions.
     #[track_caller]
     fn step(&mut self, at: u32, join: Join) -> JoinOutcome {
         let Reply::Transacted(done) = self.ok(at, steps(at, [join])) else {
@@ -572,7 +573,8 @@ fn deletion(at: u32, key: &str) -> Transact {
     }
 }
 
-/// A transaction that deletes the record of this `Join`'s fan-in or event, or cancels its wait.
+/// A transaction that deletes the fan-in or event named by `join`, or cancels the wait for it if
+/// `cancels` is set.
 pub fn removal(at: u32, join: &Join, cancels: bool) -> Transact {
     let cancel = Cancel {
         queue: join.queue.clone(),

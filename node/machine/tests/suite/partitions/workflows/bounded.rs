@@ -1,4 +1,5 @@
-//! Large journals and many outcomes are handled over several entries (guarantee P12).
+//! Tests that large workflow journals and many step outcomes are handled over several Raft entries
+//! (guarantee P12).
 
 use quorate_machine::command::{AddressKind, EntryKind, Purge, Record, Then};
 use quorate_machine::limits::TRANSACTION_PARTS_MAX;

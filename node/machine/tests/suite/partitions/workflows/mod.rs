@@ -1,4 +1,4 @@
-//! Tests of workflow runs (guarantee P16). The reference model follows every entry.
+//! Tests of workflow runs (guarantee P16). The reference model checks every Raft entry.
 
 mod bounded;
 mod overtaking;
@@ -63,7 +63,7 @@ fn address(kind: AddressKind, run: &str) -> Address {
     }
 }
 
-/// Adds a message with an address to a transaction.
+/// Adds to a transaction a message that is addressed to a workflow run.
 fn with_message(
     mut transact: Transact,
     queue: &str,
@@ -111,7 +111,7 @@ fn record_transaction(at: u32, record: Record) -> Transact {
 }
 
 impl Cluster {
-    /// With the workflow [`FLOW`], which has no partitions, and a worker.
+    /// Creates a cluster with the unpartitioned workflow [`FLOW`] and a worker for it.
     fn with_workflow(create: CreateQueue) -> Self {
         Self::modelled().with_definitions([create.into(), worker(0, FLOW, 10).into()])
     }
@@ -155,7 +155,8 @@ impl Cluster {
         found.map(|(leased, _)| leased).unwrap_or_default()
     }
 
-    /// The record of a worker that holds the run and has seen its whole journal.
+    /// Builds the journal update of a worker that holds the workflow run and has seen its whole
+    /// journal.
     #[track_caller]
     fn record_of(&self, at: u32, name: &str, id: &str, then: Then) -> Record {
         let details = self.details(at, name, id);
@@ -200,8 +201,8 @@ impl Cluster {
     }
 }
 
-/// Samples for the golden files and for mutation. They need a queue `jobs`, and leave a row in each
-/// table of workflows. Positions and tokens start at `first`.
+/// Sample commands for the golden files and the mutation tests. They need a queue `jobs`, and leave
+/// a row in each workflow table. Positions and tokens start at `first`.
 pub fn sample_ops(first: u64) -> Vec<Op> {
     let record = |position, then: Then, entries| Record {
         workflow: FLOW.into(),

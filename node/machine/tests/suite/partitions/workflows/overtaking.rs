@@ -1,4 +1,5 @@
-//! Tests that signals and run commands overtake relayed parcels that a workflow rejects.
+//! Tests that signals, cancels and resumes overtake earlier relayed messages that a workflow
+//! rejects.
 
 use std::assert_matches;
 
@@ -16,7 +17,8 @@ use super::{
 };
 
 impl Cluster {
-    /// The relay of an outbox's children, signals and commands, before any was trimmed.
+    /// The relay command with only those items of `outbox` that may overtake: child run starts,
+    /// signals, cancels and resumes. Assumes that none was removed yet.
     pub(super) fn overtaking_relay(&self, outbox: &Outbound) -> Relay {
         let store = self.store(outbox.source);
         let (page, _) = read::queued(store, &outbox.key, 0).expect("memory works");
@@ -28,7 +30,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the numbers of the parcels that the source must trim.
+    /// Applies a relay command that bypasses blocked batches. Returns the sequence numbers of the
+    /// accepted ones, which the source must remove from its outbox.
     #[track_caller]
     fn apply_overtaking_relay(&mut self, relay: &Relay) -> Vec<u64> {
         match self.ok(0, relay.clone()) {
@@ -38,7 +41,8 @@ impl Cluster {
     }
 }
 
-/// The run `a` has filled the quota, and the start of `b` waits in an outbox of partition 1.
+/// A cluster in which workflow run `a` has filled the quota, so that the start of run `b` waits in
+/// an outbox of partition 1.
 fn cluster_with_blocked_start() -> (Cluster, Outbound) {
     let mut cluster = beyond_the_quota(18);
     let start = transact(&partition_namespace(1), FLOW, &[input("b", "")]);

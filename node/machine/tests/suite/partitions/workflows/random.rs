@@ -1,4 +1,5 @@
-//! Gives random histories of runs, steps and signals to the machine and the model.
+//! Applies random histories of workflow runs, steps and signals to the state machine and the
+//! reference model.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -43,7 +44,8 @@ enum Step {
     Record {
         lease: Index,
         then: Then,
-        /// The defect to inject: 1, 2 or 3 makes the token, the sequence or `seen` outdated.
+        /// The defect to inject into a journal update: 1 makes its lease token stale, 2 its
+        /// sequence number, and 3 its `seen` field.
         flaw: u8,
         entries: Vec<Entry>,
         sleep_ms: Option<u64>,
@@ -53,8 +55,8 @@ enum Step {
     Settle(Index, Outcome, Result<&'static str, &'static str>),
     Operate(u32, &'static str, Operation),
     Wait(u64),
-    /// Signals and commands overtake the other parcels. If the flag is false, their source
-    /// partition never gets the response.
+    /// Relays signals, cancels and resumes ahead of the other waiting messages. If the flag is
+    /// false, the source partition never gets the response.
     Overtake(bool),
     Drain,
 }

@@ -1,4 +1,5 @@
-//! The life of a run: start, records, signals, cancellation and expiry.
+//! Tests the life cycle of a workflow run: start, journal updates, signals, cancellation and
+//! expiry.
 
 use std::assert_matches;
 

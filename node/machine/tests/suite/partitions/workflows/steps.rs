@@ -51,7 +51,7 @@ pub(super) fn ack_with_result(
     }
 }
 
-/// The run `a` waits for a step in the partition `at` of the queue `bank`.
+/// A cluster in which workflow run `a` waits for a step in partition `at` of the queue `bank`.
 fn waiting_for_step(at: u32, ttl_ms: u64) -> Cluster {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).with_definitions([partitioned(plain("bank"), 4)]);
@@ -77,7 +77,7 @@ fn execute_step(cluster: &mut Cluster, at: u32, report: Result<&str, &str>) {
     cluster.drain();
 }
 
-/// The last entry of a run that is running again: its kind, and its value or error.
+/// The last journal entry of a workflow run that has resumed: its kind, and its value or error.
 #[track_caller]
 fn outcome(cluster: &Cluster, id: &str) -> (EntryKind, String) {
     let mut details = cluster.details(0, FLOW, id);
@@ -371,7 +371,8 @@ fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
     assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
 }
 
-/// With a byte quota of 10,000, a queue `bank`, and a run `a` whose journal has this many MiB.
+/// A cluster with a byte quota of 10,000, a queue `bank`, and a workflow run `a` whose journal has
+/// `mib` MiB.
 pub(super) fn beyond_the_quota(mib: usize) -> Cluster {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
