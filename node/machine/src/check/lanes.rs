@@ -1,5 +1,5 @@
-//! Invariant checks for order `key`: each key's lane, its queued messages and its next deliverable
-//! message.
+//! Invariant checks for subscriptions with order `key`: each message key's ordering state (lane),
+//! its queued messages and its next deliverable message.
 
 use std::collections::BTreeMap;
 

@@ -138,7 +138,8 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
                 | Due::Runs,
             ) => return Ok(false),
             Some(Due::Cut) => return Ok(true),
-            // Future expiries are in `expected`. A past one is waiting for the tick.
+            // Timers for future message expiries are already listed in `expected`. An extra one is
+            // allowed if it is past due, because a tick has yet to process it.
             Some(Due::Expiry) => {
                 let now_ms = crate::read::now_ms(store).map_err(failed)?;
                 let past = key::deadline(key).map_err(failed)?.0 <= now_ms;

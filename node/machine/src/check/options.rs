@@ -47,7 +47,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
 }
 
 /// Checks that each rate-limited tenant's counters match its messages, and that a tenant within its
-/// limits offers its first throttled messages for delivery.
+/// limits has its first throttled messages indexed as deliverable.
 pub(super) fn check_tenants(
     store: &impl Read,
     view: &mut View,
@@ -96,7 +96,8 @@ pub(super) fn check_tenants(
     })
 }
 
-/// Checks that no consumer is waiting while the rate and concurrency limits allow a delivery.
+/// Checks that no consumer is left idle while the rate and concurrency limits would allow a
+/// delivery to it.
 pub(super) fn check_deliveries(
     store: &impl Read,
     id: SubId,

@@ -84,7 +84,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
 }
 
 /// Checks the message bodies that several queues share. Adds the references to them, from chunks
-/// and from unfinished fan-outs, to the counts in `pins`.
+/// and from unfinished fan-outs, to the expected reference counts in `pins`.
 fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Link))? {
         let link: Link = row::decode(&key, value).map_err(failed)?;

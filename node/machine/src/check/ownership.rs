@@ -27,14 +27,16 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
     let Some(chosen) = namespaces.iter().nth(nth as usize) else {
         return Ok(());
     };
-    // With only one namespace, the second part would be the whole state, so skip it.
+    // With only one namespace, the state "with only" that namespace is the whole state, so skip
+    // that check.
     for (is_chosen, what) in [(false, "without"), (true, "with only")] {
         if is_chosen && namespaces.len() == 1 {
             break;
         }
         let mut part = MemoryStore::default();
         for (owner, key, value) in &rows {
-            // Keep namespace names in both parts, because a shard-wide counter includes them.
+            // Keep every namespace's name row in both halves of the divided state, because a
+            // shard-wide counter includes them.
             let is_common = !namespaces.contains(owner) || key[0] == Table::NamespaceName as u8;
             if is_common || (owner == chosen) == is_chosen {
                 part.put(key, value.clone()).map_err(failed)?;

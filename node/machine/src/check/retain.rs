@@ -77,13 +77,14 @@ fn check_retention_start(
             .transpose()
             .map_err(failed)?;
         // A log queue stores only its total size, so only its oldest chunk can be checked against
-        // the limits.
+        // the retention limits.
         let is_measured = size.is_none() || oldest == Some(chunk.first);
         let is_outside = is_measured && is_outside_limits(queue, chunk, info.as_ref(), 0);
         ensure(passed || swept || !is_outside, || {
             what("is outside the retention limits")
         })?;
-        // Include the current time, since a chunk before `kept_from` may have expired by age.
+        // Pass the current time, since a chunk that retention has passed (one before `kept_from`)
+        // may be outside only the age limit.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         ensure(
             !passed || is_outside_limits(queue, chunk, None, now_ms),
@@ -104,8 +105,8 @@ fn check_retention_start(
     })
 }
 
-/// Checks that each index row names the last stored message of its key, and that the counts per
-/// chunk match.
+/// Checks the index of the latest message per key: each row must point to its key's last stored
+/// message, and each chunk's count of such messages must match.
 fn check_latest_index(
     store: &impl Read,
     id: QueueId,
@@ -129,8 +130,8 @@ fn check_latest_index(
     }
     let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
     let rows = scan(store, &key::of_queue(Table::Latest, id))?;
-    // If other retention limits apply, or once did, a key's latest message may be deleted before an
-    // earlier one that a subscription still needs.
+    // The index may lack keys if age, size or count limits apply, or once did: they can delete a
+    // key's latest message before an earlier one that a subscription still needs.
     ensure(
         bounds.has_age_size_or_count_limit() || queue.passed_to != 0 || rows.len() == last.len(),
         || {

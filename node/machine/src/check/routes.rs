@@ -1,4 +1,5 @@
-//! Invariant checks for routes: the first-token index matches the queues' routes exactly.
+//! Invariant checks for subject routes: their index by first token must match the queues' routes
+//! exactly.
 
 use std::collections::BTreeMap;
 

@@ -74,7 +74,8 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
                 )
             },
         )?;
-        // Messages leased under the subscription's previous id may already have been deleted.
+        // Compare the consumer's byte count only under the subscription's current id: messages
+        // leased before a seek or purge may already have been deleted.
         if is_here {
             let bytes = runs
                 .iter()

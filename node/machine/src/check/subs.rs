@@ -207,8 +207,8 @@ fn check_assignment(
         ),
     )?;
     if !sub.has_total_order() {
-        // While suspected poison messages are delivered alone, the first consumer gets nothing
-        // else.
+        // While there are suspected poison messages, the oldest consumer is reserved for them, so
+        // it may be idle although other messages are ready.
         let aside = u32::from(sub.suspects > 0);
         let ready = sub.returned - sub.suspects + (seen_end - sub.cursor);
         ensure(
@@ -263,7 +263,8 @@ fn check_assignment(
         Some(run) => run.state == State::Ready && !(run.is_suspect() && holds_some),
         None => sub.cursor < seen_end,
     };
-    // A consumer that has not moved to the subscription's new id yet gets no messages.
+    // After a seek or purge, a consumer gets no messages until it has migrated to the
+    // subscription's new id, so it may be idle.
     let idle = row.is_some_and(|row| row.sub_id() == id && row.free_credit() > 0)
         && next_is_ready
         && !sub.is_stopped();

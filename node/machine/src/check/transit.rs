@@ -37,8 +37,8 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the outboxes to other partitions, and adds their parcels' references to shared bodies to
-/// the counts in `pins`.
+/// Checks the outboxes to other partitions. Adds their batches' references to shared message bodies
+/// to the expected reference counts in `pins`.
 pub(super) fn check_outboxes(
     store: &impl Read,
     pins: &mut BTreeMap<(QueueId, u64), u64>,

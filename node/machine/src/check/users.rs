@@ -33,8 +33,8 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     ensure(stored == counted, || {
         format!("stored user counters are {stored:?}, expected {counted:?}")
     })?;
-    // A catalogue copy syncs in several steps, so it may lack an administrator. Once the copy has
-    // had a user, it never allows anonymous access again.
+    // A shard's copy of the catalogue syncs in several steps, so it may lack an administrator. Once
+    // it has had a user, it never allows anonymous access again.
     let is_copy = crate::read::catalogue_progress(store)
         .map_err(failed)?
         .steps

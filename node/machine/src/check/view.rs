@@ -12,7 +12,8 @@ use crate::tables::{Key, QueueId, SubId, Table, key};
 
 type Rows = Vec<(Bytes, Bytes)>;
 
-/// The queue and subscription rows, and the index rows that the checks run so far expect to exist.
+/// The decoded queue and subscription rows, plus the index rows that the invariant checks so far
+/// expect to exist.
 pub(super) struct View {
     pub(super) queues: BTreeMap<QueueId, Queue>,
     pub(super) subs: BTreeMap<SubId, Sub>,

@@ -1,4 +1,5 @@
-//! Invariant checks for journals, their indexes and return addresses.
+//! Invariant checks for workflow journals, their indexes, and the records of which run waits for
+//! which message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -115,7 +116,7 @@ fn check_journals(
     Ok(())
 }
 
-/// Recounts a journal, and returns the number of its rows.
+/// Checks a workflow journal's header against its entries, and returns the number of its rows.
 fn check_entries(store: &impl Read, id: RunId, header: &Journal) -> Result<usize, String> {
     let rows = scan(store, &key::journal_rows(id))?.len();
     let is_cleaning = store

@@ -27,7 +27,8 @@ const CONTENT_TYPE_TAG: u32 = 6;
 /// The Zstandard level. Higher levels cost the leader much more time, and save little space.
 const ZSTD_LEVEL: i32 = 1;
 
-/// A block whose header is valid. Its contents are checked when they are read.
+/// A compressed block of messages whose header is valid. Its contents are checked when they are
+/// read.
 #[derive(Clone, Copy)]
 pub(super) struct Block<'a> {
     /// The whole block, including the header.
@@ -40,7 +41,7 @@ pub(super) struct Block<'a> {
 }
 
 impl<'a> Block<'a> {
-    /// The block at the start of `bytes`.
+    /// Parses the compressed block at the start of `bytes`.
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
         let length = |at: usize| Some(u32::from_le_bytes(*header[at..].first_chunk()?) as usize);
@@ -84,7 +85,8 @@ pub(super) fn damaged_block_error() -> StoreError {
     StoreError("a compressed message block is damaged".into())
 }
 
-/// The part of a message that the state machine needs to read.
+/// The part of a message that the state machine needs. A compressed block also stores it
+/// uncompressed, so that applying an entry needs no decompression.
 #[derive(Clone, Default)]
 pub(crate) struct Head {
     /// The encoded message. It may lack its body and content type.
@@ -93,7 +95,8 @@ pub(crate) struct Head {
     pub(crate) body_bytes: Option<u32>,
 }
 
-/// Parses and consumes the first head of `heads`, which must be a slice of `stored`.
+/// Parses and consumes one message's uncompressed metadata from `heads`, which must be a slice of
+/// `stored`.
 pub(super) fn next_head(stored: &Bytes, heads: &mut &[u8]) -> Option<Head> {
     let body_bytes = Some(u32::try_from(decode_varint(heads).ok()?).ok()?);
     let length = usize::try_from(decode_varint(heads).ok()?).ok()?;
@@ -105,7 +108,7 @@ pub(super) fn next_head(stored: &Bytes, heads: &mut &[u8]) -> Option<Head> {
     })
 }
 
-/// Writes blocks, and keeps its buffers between them.
+/// Writes compressed blocks of messages, and reuses its buffers between them.
 pub(super) struct Writer {
     zstd: Option<zstd::bulk::Compressor<'static>>,
     heads: Vec<u8>,
@@ -129,8 +132,8 @@ impl Writer {
         })
     }
 
-    /// Compresses messages for the next [`Writer::finish`], and returns their size without the
-    /// heads.
+    /// Compresses messages for the next [`Writer::finish`]. Returns their compressed size,
+    /// excluding the uncompressed metadata that the block adds.
     pub(super) fn compress(&mut self, plain: &[u8]) -> Option<usize> {
         // This capacity is enough for either codec.
         let capacity = lz4_flex::block::get_maximum_output_size(plain.len()) + 128;

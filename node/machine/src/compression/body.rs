@@ -9,12 +9,12 @@ use super::block::{Block, Head};
 use super::{blocks, is_compressed};
 use crate::store::{Read, StoreError};
 
-/// A body row, plain or compressed.
+/// The stored messages of one chunk, compressed or not.
 #[derive(Clone, Default)]
 pub(crate) struct Body {
     stored: Bytes,
-    /// Caches the last partially read block, decompressed, with its plain offset. This helps
-    /// because readers fetch one message at a time.
+    /// Caches the last partially read block, decompressed, with its offset in the uncompressed
+    /// bytes. This helps because readers fetch one message at a time.
     last: RefCell<Option<(usize, Bytes)>>,
     heads: OnceCell<Vec<Head>>,
 }
@@ -55,8 +55,8 @@ impl Body {
         })
     }
 
-    /// Like [`Self::plain`], but through the store's cache, for readers that fetch one message per
-    /// call.
+    /// Returns a range of the uncompressed bytes like [`Self::plain`], but uses the store's cache
+    /// of decompressed blocks. For readers that fetch one message per call.
     pub(crate) fn plain_cached(
         &self,
         store: &impl Read,

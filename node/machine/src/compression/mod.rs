@@ -22,20 +22,20 @@ use block::{Block, Writer, damaged_block_error};
 pub(crate) use block::Head;
 pub(crate) use body::Body;
 
-/// Which batches are compressed, and how they are divided.
+/// Which batches are compressed, and how they are divided into blocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// Batches smaller than this are not compressed.
     pub batch_bytes_min: usize,
-    /// The plain size of a block, unless one message is larger. Reading a message decompresses its
-    /// block.
+    /// The maximum uncompressed size of a block, unless one message is larger. Reading a message
+    /// decompresses its whole block.
     pub block_bytes: usize,
     /// If set, a batch is stored compressed only if that shrinks it by at least an eighth.
     pub must_shrink: bool,
 }
 
 impl Policy {
-    /// The policy that a leader uses.
+    /// The compression policy that a leader uses in production.
     pub const DEFAULT: Self = Self {
         batch_bytes_min: 4096,
         block_bytes: 64 * 1024,
@@ -70,7 +70,8 @@ pub fn compress(
     }
     let mut out = Vec::new();
     let mut rest = plain;
-    // A long batch may become several chunks, and each needs whole blocks.
+    // A long batch may be stored as several chunks, so end a compressed block at each chunk
+    // boundary.
     for mut lengths in lengths.chunks(CHUNK_MESSAGES_WITH_ROWS_MAX) {
         while !lengths.is_empty() {
             let some = lengths.split_off(..block_messages(lengths, policy.block_bytes))?;
@@ -84,7 +85,8 @@ pub fn compress(
     (!policy.must_shrink || out.len() <= plain.len() - plain.len() / 8).then(|| out.into())
 }
 
-/// How many of these messages go into the next block. Empty messages never begin a block.
+/// How many of the messages with these lengths go into the next compressed block. Empty messages
+/// never begin a block.
 fn block_messages(lengths: &[u32], block_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = |length: &&u32| {
@@ -105,7 +107,8 @@ pub fn is_compressed(stored: &[u8]) -> bool {
     stored.starts_with(&block::MAGIC)
 }
 
-/// The blocks up to the first invalid one, each with its plain offset.
+/// Iterates over the compressed blocks, each with its offset in the uncompressed bytes. Stops at
+/// the first invalid one.
 fn blocks(mut stored: &[u8]) -> impl Iterator<Item = (usize, Block<'_>)> {
     let mut end = 0;
     std::iter::from_fn(move || {
@@ -181,7 +184,7 @@ pub fn decompress(stored: &Bytes) -> Result<Bytes, StoreError> {
     }
 }
 
-/// The messages with these indexes. They stay compressed if they fill whole blocks.
+/// Extracts a range of messages from a batch. They stay compressed if they fill whole blocks.
 pub(crate) fn slice(
     lengths: &[u32],
     stored: &Bytes,

@@ -52,8 +52,8 @@ pub(crate) fn class_by_routing_keys(message: &Message) -> Class {
     classes_of(message, &[]).swap_remove(0)
 }
 
-/// Finds a routing class of this dead letter that is finer than `of.class` and already has dead
-/// letters waiting in its outbox.
+/// Finds a more specific routing class than `of.class` that this dead letter belongs to, and whose
+/// outbox already has dead letters waiting.
 pub(crate) fn find_waiting_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -82,8 +82,8 @@ pub(crate) fn find_waiting_class<S: Store>(
     Ok(None)
 }
 
-/// The routing class, and so the outbox, for a dead letter that has to wait. `named` lists the
-/// headers that are matched by the bindings on the dead letter's path.
+/// Chooses the routing class of a blocked dead letter, which selects the outbox that it waits in.
+/// `named` lists the headers that are matched by the bindings on the dead letter's path.
 pub(crate) fn finest_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

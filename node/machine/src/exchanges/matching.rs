@@ -11,7 +11,8 @@ use crate::message::Message;
 /// The maximum number of a pattern's leading words that go into its lookup key.
 const PREFIX_WORDS: usize = 4;
 
-/// The lookup key of a binding: its key, or the words before a pattern's first wildcard.
+/// The key under which a binding is stored for routing: its whole routing key, or a topic pattern's
+/// leading words before the first wildcard. Empty for fanout and headers exchanges.
 pub(crate) fn lookup_key(kind: ExchangeKind, key: &str) -> &str {
     match kind {
         ExchangeKind::Direct => key,
@@ -23,7 +24,7 @@ pub(crate) fn lookup_key(kind: ExchangeKind, key: &str) -> &str {
     }
 }
 
-/// The lookup keys of all bindings that a routing key may match.
+/// The lookup keys (under which bindings are stored) of all bindings that a routing key may match.
 pub(super) fn candidate_lookup_keys(kind: ExchangeKind, key: &str) -> Vec<&str> {
     if kind != ExchangeKind::Topic {
         return vec![lookup_key(kind, key)];

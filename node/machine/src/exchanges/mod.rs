@@ -64,7 +64,7 @@ pub(crate) fn binding_limit(version: u32, limit: u64) -> u64 {
     }
 }
 
-/// The first `limit` rows with a prefix.
+/// Reads the first `limit` rows whose keys have a given prefix.
 pub(crate) fn rows_under(
     rows: &impl Read,
     prefix: &Key,
@@ -73,7 +73,7 @@ pub(crate) fn rows_under(
     rows_between(rows, prefix.clone(), &prefix.end(), limit)
 }
 
-/// The first `limit` rows of a range.
+/// Reads the first `limit` rows in a key range.
 pub(crate) fn rows_between(
     rows: &impl Read,
     mut from: Key,

@@ -8,20 +8,21 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// A second routing pass that treats stopped bindings (those whose owners lack permission) as
-/// working.
+/// A second routing pass that finds the queues a message missed because their bindings' owners lack
+/// permission.
 pub(crate) struct Missed<'m>(Walk<'m>);
 
 impl<'m> Missed<'m> {
-    /// Prepares a second routing pass after `walk` has finished. Returns `None` if `walk` met no
-    /// stopped binding, or before version 7.
+    /// Prepares a second routing pass, which ignores the permissions of bindings' owners. Returns
+    /// `None` if the finished first pass, `walk`, skipped no binding for lack of permission, or
+    /// before version 7.
     pub(crate) fn after<S: Store>(tx: &Tx<'_, S>, namespace: u32, walk: &Walk<'_>) -> Option<Self> {
         let applies = tx.version >= JOINS && walk.has_met_stopped();
         applies.then(|| Self(Walk::new(tx, namespace).ignoring_owners()))
     }
 
-    /// The first queue that only stopped bindings lead to. `reached` lists the queues that the
-    /// message reaches through working bindings.
+    /// The first queue that the message misses only because the owners of its bindings lack
+    /// permission. `reached` lists the queues that it does reach.
     pub(crate) fn queue<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,

@@ -29,7 +29,7 @@ use crate::versions::{JOINS, OUTBOXES};
 /// The queues that a message is routed to, sorted by name.
 pub(crate) type Targets = Rc<[(String, QueueId)]>;
 
-/// Routes the messages of one command, with a bound on the work for all of them.
+/// Routes the messages of one command through exchanges, within one work limit for all of them.
 pub(crate) struct Walk<'m> {
     namespace: u32,
     touched_at_start: u64,
@@ -288,7 +288,7 @@ impl<'m> Walk<'m> {
     }
 }
 
-/// The work of comparing a message with these bindings, in rows.
+/// The cost of matching a message against these bindings, in the unit of the work budget: rows.
 fn matching_cost(version: u32, bindings: &[OwnedBinding], key: &str) -> u64 {
     let of_keys = bindings
         .iter()

@@ -63,7 +63,7 @@ pub(crate) fn schedule<S: Store>(
         .insert(&key::deadline_compaction(at_ms, id), Bytes::new())
 }
 
-/// Runs one compaction step for a due timer.
+/// Runs one step of log compaction for the queue whose compaction timer is due.
 pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let id = Fields::of(timer).queue()?;
     tx.rows.delete(&Key::read(timer)?)?;
@@ -129,8 +129,8 @@ fn index_next_messages<S: Store>(
         .published_at_ms()
         .saturating_add(grace_period_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
-        // Recheck early, because the grace period shrinks if the namespace fills up. All logs
-        // recheck at the same time, so that they share an entry.
+        // Recheck early, because the grace period before a chunk is compacted shrinks if the
+        // namespace fills up. All logs recheck at the same time, so that they share one Raft entry.
         let recheck_ms =
             (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
         return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
@@ -159,7 +159,8 @@ fn index_next_messages<S: Store>(
     if is_expired && to == chunk.end() {
         chunks::delete_or_compact(tx, id, &chunk)?;
     } else if log.size.is_some() && to == chunk.end() {
-        // The chunk is now indexed, so it counts towards the retention limit.
+        // Compaction has now indexed the chunk, so it counts towards the retention size limit.
+        // Enforce that limit.
         sweep::after_publish(tx, id, &[])?;
     }
     Ok(Progress::Made)
@@ -175,8 +176,8 @@ fn is_unread<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result
     Ok(false)
 }
 
-/// Whether a chunk must be indexed before it is deleted, because its messages may replace those of
-/// an older chunk.
+/// Whether compaction must index a chunk's keys before the chunk is deleted, because its messages
+/// may replace those of an older chunk.
 pub(crate) fn must_index<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -191,8 +192,8 @@ pub(crate) fn must_index<S: Store>(
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
-/// Schedules the tombstone removal or rewrite that compaction skipped while a subscription or
-/// pending copy needed the chunk.
+/// Resumes compaction of a chunk: schedules the tombstone removal or rewrite that was skipped while
+/// a subscription or a pending dead letter needed it.
 pub(crate) fn resume<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -218,8 +219,8 @@ pub(crate) fn resume<S: Store>(
     Ok(())
 }
 
-/// Calls [`resume`] for a chunk that pending dead letters and other copies no longer refer to.
-/// Reads nothing unless the queue is a log.
+/// Resumes compaction of a chunk once no pending dead letter or other copy refers to it. Reads
+/// nothing unless the queue is a log.
 pub(crate) fn after_unpin<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -231,8 +232,9 @@ pub(crate) fn after_unpin<S: Store>(
     chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
 }
 
-/// By how much a copy from this queue may exceed the byte quota. A pending copy keeps compaction
-/// from freeing its source chunk, so a full quota must not block it or the copies behind it.
+/// By how many bytes a dead letter or other copy from this queue may exceed the byte quota. While
+/// it waits, compaction cannot free its source chunk, so a full quota must not block it or the
+/// copies behind it.
 pub(crate) fn copy_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -241,7 +243,8 @@ pub(crate) fn copy_allowance<S: Store>(
     if tx.version < JOINS {
         return Ok(0);
     }
-    // This read is not counted, so that the cost of copies from other queues stays unchanged.
+    // This read is not charged to the work budget, so that the cost of copies from queues without
+    // compaction stays unchanged.
     if log_settings(tx.rows.uncharged_store(), id)?.is_none_or(|log| log.compaction.is_none()) {
         return Ok(0);
     }
@@ -310,7 +313,8 @@ fn purge_next_tombstones<S: Store>(
         if due_ms > tx.now_ms {
             return Ok(Progress::WaitsUntil(due_ms));
         }
-        // A subscription that has parked a tombstone must still find it after a seek; see `resume`.
+        // Keep the tombstones while a subscription needs the chunk: one that has parked a tombstone
+        // must still find it after a seek. `resume` removes them later.
         if tx.version < JOINS || !chunks::is_needed(tx, id, &chunk)? {
             remove_tombstones(tx, id, &chunk, info)?;
         } else if is_unread(tx, id, &chunk)? {
@@ -364,7 +368,7 @@ pub(crate) fn key_hashes(
     Ok(found)
 }
 
-/// Marks messages as removed.
+/// Marks messages of a chunk as deleted by compaction. Their bytes are freed later.
 fn mark_removed<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -436,7 +440,7 @@ fn rewrite_sparse_chunk<S: Store>(
     let chunk = chunk::containing(&tx.rows, id, key::last_u64(&place)?)?;
     let info = info(&tx.rows, id, &chunk)?;
     let is_empty = info.removed_count() == chunk.count();
-    // Pending dead letters still refer to the body of their original message.
+    // Do not rewrite the chunk while pending dead letters or other copies may refer to its body.
     let is_referenced = !tx.unsent.is_empty()
         || tx.has_unsent()?
         || tx.version < JOINS && tx.queue(id)?.pending > 0;

@@ -15,17 +15,18 @@ use crate::tables::row::{self, Log, LogChunk};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
-/// Metadata from the current `Append`, for the chunks that it writes.
+/// Metadata from the `Append` command that is being applied, for the log chunks that it writes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Appending {
     pub(crate) time_ms: Option<u64>,
+    /// The first position of the open transaction that the chunks belong to, or 0 if there is none.
     /// See [`LogChunk::transaction`].
     pub(crate) transaction: u64,
-    /// See [`LogChunk::byte_weight`].
+    /// The batch's compression ratio in fixed point, as in [`LogChunk::byte_weight`].
     pub(crate) byte_weight: Option<u64>,
 }
 
-/// The state of a queue that is known to be a log.
+/// The log state in a queue's row. The caller must know that the queue is a log.
 pub(crate) fn state<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     id: QueueId,
@@ -45,7 +46,8 @@ pub(crate) fn info(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<LogCh
     })
 }
 
-/// The messages of a chunk that were compacted or aborted.
+/// The messages of a log chunk that readers must skip, because they were compacted away or their
+/// transaction was aborted.
 #[derive(Default)]
 pub(crate) struct Hidden {
     first: u64,
@@ -54,7 +56,8 @@ pub(crate) struct Hidden {
 }
 
 impl Hidden {
-    /// Loads the hidden messages of a chunk. Reads nothing unless the queue is a log.
+    /// Loads which of a chunk's messages were compacted away or aborted. Reads nothing unless the
+    /// queue is a log.
     pub(crate) fn of(
         rows: &impl Read,
         id: QueueId,
@@ -85,7 +88,7 @@ impl Hidden {
     }
 }
 
-/// Records a new chunk, if its queue is a log.
+/// Writes the log metadata for a new chunk, if its queue is a log.
 pub(crate) fn record_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

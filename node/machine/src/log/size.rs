@@ -12,7 +12,7 @@ use crate::tables::{Key, QueueId, Table, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The fixed-point weight of an uncompressed byte, which represents 1.
+/// The value 1 in fixed point: how much an uncompressed byte counts towards a log's size.
 pub(crate) const BYTE: u64 = 1 << 16;
 
 /// A chunk's compression ratio as a fixed-point weight per byte; [`BYTE`] if the compressed size is
@@ -42,8 +42,8 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
-/// Schedules ticks to [`configure`] every log. An append also configures its log, but appends are
-/// refused while the quota is full.
+/// Schedules ticks to start measuring every log's size with [`configure`]. An append would also do
+/// that, but appends are refused while the quota is full.
 pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let logs = key::all(Table::Log);
     if tx.rows.first(&logs, &logs.end())?.is_some() {
@@ -80,8 +80,8 @@ pub(crate) fn start_measuring_logs<S: Store>(
     Ok(false)
 }
 
-/// Adds the replaced bytes of a chunk written by version 6 to [`LogSize::replaced_bytes`]. Returns
-/// whether that has changed `info`.
+/// For a chunk written by version 6: adds the size of its compacted messages to
+/// [`LogSize::replaced_bytes`]. Returns whether that has changed `info`.
 pub(super) fn count_replaced(queue: &mut Queue, chunk: &Chunk, info: &mut LogChunk) -> bool {
     let is_measured = queue.log.is_some_and(|log| log.size.is_some());
     if !is_measured || info.byte_weight != 0 || info.counts_replaced || info.removed.is_empty() {
@@ -116,7 +116,8 @@ pub(crate) fn add(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
     update_counters(queue, chunk, info, u64::saturating_add);
 }
 
-/// Subtracts a chunk from the log's size counters. Call before changing its [`weights`].
+/// Subtracts a chunk from the log's size counters. Call before changing anything that affects its
+/// size, and add it again afterwards.
 pub(crate) fn subtract(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
     update_counters(queue, chunk, info, u64::saturating_sub);
 }
@@ -143,8 +144,8 @@ pub(crate) fn chunk_info_if_measured<S: Store>(
         .transpose()
 }
 
-/// The size of the log after its oldest chunk, as retention counts it. Chunks that are not
-/// compacted yet do not count, because they would push out keys that fit after compaction.
+/// The size that a log would have without its oldest chunk, as retention counts it. Chunks that are
+/// not compacted yet do not count, because they would push out keys that fit after compaction.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
@@ -159,8 +160,8 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
             .saturating_sub(oldest.bytes_up_to(oldest.end()))
 }
 
-/// The age that the first unindexed chunk must reach before it is compacted. 0 if a full segment of
-/// unindexed data follows it.
+/// The age that the first chunk not yet indexed by compaction must reach before it is compacted. 0
+/// if a full segment of such data follows it.
 pub(crate) fn min_compaction_age_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = weights(queue, chunk, info);

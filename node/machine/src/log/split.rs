@@ -16,7 +16,8 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Whether the chunk can be split. If not, it stays until all its messages are removed.
+/// Whether a compacted chunk can be split into its remaining ranges of messages. If not, it stays
+/// until all its messages are removed.
 pub(super) fn can_split<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -11,7 +11,7 @@ use crate::tables::{Key, Table, key, row};
 /// A page of audit records in order, each with its number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acts {
-    /// The records.
+    /// The audit records, each with its sequence number.
     pub acts: Vec<(u64, Recorded)>,
     /// The number at which the next page starts, or 0 if this is the last page.
     pub next: u64,
@@ -53,8 +53,8 @@ pub fn acts(
     Ok(found)
 }
 
-/// The number of the first record at or after `since_ms`. Binary search works because numbers have
-/// no gaps and time never decreases.
+/// The number of the first audit record at or after `since_ms`. Binary search works because numbers
+/// have no gaps and time never decreases.
 fn first_since(store: &impl Read, since_ms: u64) -> Result<u64, StoreError> {
     partition_point(store, &key::all(Table::Act), key::act, |act: &Recorded| {
         act.time_ms < since_ms

@@ -13,12 +13,12 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ends, Heir, Namespaces};
 use crate::tables::{Key, Table, key};
 
-/// The sync progress of this state's catalogue.
+/// How far this shard's copy of the catalogue is synced.
 pub fn catalogue_progress(store: &impl Read) -> Result<Progress, StoreError> {
     Ok(row::get(store, &key::catalogue())?.unwrap_or_default())
 }
 
-/// The nodes and shards; empty until the catalogue is created.
+/// Reads the cluster's nodes and shards from the catalogue; empty until the catalogue is created.
 pub fn layout(store: &impl Read) -> Result<Layout, StoreError> {
     Ok(row::get(store, &key::layout())?.unwrap_or_default())
 }

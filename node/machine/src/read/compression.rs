@@ -43,7 +43,8 @@ fn find_setting(
     if !["", EXCHANGES].contains(&queue) {
         return setting(queue);
     }
-    // Only partition 0 has routes and exchanges.
+    // Only partition 0 stores routes and exchanges, so another partition cannot tell which queues
+    // the batch reaches.
     if matches!(partitions::split(namespace), (_, Some(1..))) {
         return None;
     }

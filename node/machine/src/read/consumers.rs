@@ -14,29 +14,30 @@ use crate::tables::{Key, SubId, Table, key};
 pub struct ConsumerInfo {
     /// The session's id in commands.
     pub consumer: u64,
-    /// The generation that its next [`crate::command::Detach`] must carry.
+    /// The generation of the consumer's current attachment, which its next
+    /// [`crate::command::Detach`] must carry.
     pub generation: u64,
-    /// Namespace of its queue.
+    /// The id of the namespace of the consumer's queue.
     pub namespace: u32,
-    /// Its queue.
+    /// The id of the consumer's queue.
     pub queue: u64,
-    /// Its subscription.
+    /// The id of the consumer's subscription.
     pub subscription: u32,
     /// The session's name, as the client chose it.
     pub session: Bytes,
     /// How long the session outlives its stream, in milliseconds.
     pub session_timeout_ms: u64,
-    /// How many unsettled messages it may hold.
+    /// How many unsettled messages the consumer may hold.
     pub credit: u32,
     /// How many unsettled messages the consumer holds.
     pub outstanding: u64,
-    /// Deliveries pause while it holds this many bytes.
+    /// The consumer's credit in bytes: deliveries pause while it holds this many.
     pub credit_bytes: u64,
-    /// Bytes of the messages that it holds.
+    /// The size of the messages leased to the consumer.
     pub outstanding_bytes: u64,
     /// Whether the consumer is disconnected. Its leases and session expire unless it reconnects.
     pub is_away: bool,
-    /// A label for display.
+    /// The consumer's label, for display.
     pub label: String,
 }
 
@@ -109,7 +110,8 @@ pub fn consumers_of(
 }
 
 fn to_consumer_info(consumer: u64, sub: SubId, row: Consumer) -> ConsumerInfo {
-    // Leases from before a seek of the subscription no longer count.
+    // Leases from before a seek of the subscription are void, so report the consumer as holding
+    // none.
     let holds = |held: u64| if sub == row.sub_id() { held } else { 0 };
     ConsumerInfo {
         consumer,

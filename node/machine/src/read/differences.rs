@@ -16,8 +16,8 @@ macro_rules! differing {
     };
 }
 
-/// The names of the differing settings. The settings of the queue itself are compared only if `own`
-/// is given.
+/// The names of the settings in which an existing queue or subscription differs from the requested
+/// ones. The settings of the queue itself are compared only if `own` is given.
 pub fn differences(
     store: &impl Read,
     namespace: &str,

@@ -21,9 +21,9 @@ const EXAMINED_MAX: usize = 100;
 pub enum Obstacle {
     /// A fan-in that publishes to this queue is waiting for unfinished children.
     FanIn {
-        /// Its name.
+        /// The fan-in's name.
         name: String,
-        /// How many children are done.
+        /// How many of the fan-in's children are done.
         done: u32,
         /// The total number of children.
         of: u32,
@@ -35,7 +35,7 @@ pub enum Obstacle {
     /// Changes to fan-ins or events that other partitions relayed were rejected, because they did
     /// not match the stored state.
     StepRejected {
-        /// The KV key of the fan-in or event in the last rejection.
+        /// The KV key of the fan-in or event whose change was rejected last.
         name: String,
         /// Why the last rejected change did not match.
         reason: String,
@@ -47,10 +47,11 @@ pub enum Obstacle {
         /// When the subscription was paused.
         since_ms: u64,
     },
-    /// The queue was partitioned while it ran, and the new partitions wait until partition 0 has
-    /// finished the older messages.
+    /// The queue was partitioned while in use, and the new partitions deliver nothing until
+    /// partition 0 has finished the older messages.
     Partitioning {
-        /// The position of the first unfinished older message; 0 outside partition 0.
+        /// The position of the first unfinished message from before the queue was partitioned; 0
+        /// outside partition 0.
         position: u64,
     },
     /// No consumer is attached.
@@ -61,16 +62,16 @@ pub enum Obstacle {
     /// A consumer is disconnected. It gets no messages, and its leases are released when its
     /// session ends.
     Away {
-        /// Its name.
+        /// The consumer's label.
         consumer: String,
-        /// How many messages it holds.
+        /// How many messages the consumer holds.
         messages: u64,
     },
     /// Order `total`: the consumer that attached first gets all messages, and has no credit left.
     Active {
-        /// Its name.
+        /// The consumer's label.
         consumer: String,
-        /// How many messages it holds.
+        /// How many messages the consumer holds.
         messages: u64,
     },
     /// No connected consumer has credit left.
@@ -82,7 +83,7 @@ pub enum Obstacle {
     RateLimit {
         /// The header that names tenants; empty if the limit is for the whole subscription.
         header: String,
-        /// The tenant: the value of that header.
+        /// The tenant that has reached the limit, as the value of its messages' tenant header.
         tenant: Bytes,
         /// When the next delivery is allowed.
         until_ms: u64,
@@ -93,9 +94,9 @@ pub enum Obstacle {
     ConcurrencyLimit {
         /// The header that names tenants; empty if the limit is for the whole subscription.
         header: String,
-        /// The tenant: the value of that header.
+        /// The tenant that has reached the limit, as the value of its messages' tenant header.
         tenant: Bytes,
-        /// The limit.
+        /// The maximum number of messages that may be leased at once.
         limit: u32,
         /// How many messages are known to be held back by the limit.
         messages: u64,
@@ -115,49 +116,49 @@ pub enum Obstacle {
     /// Consumers died while holding these messages. Each message must now be delivered alone to an
     /// idle consumer, and no consumer is idle.
     Alone {
-        /// The position of the first such message.
+        /// The position of the first message that waits for an idle consumer.
         position: u64,
-        /// The number of such messages.
+        /// The number of messages that wait for an idle consumer.
         messages: u64,
     },
     /// A message is waiting for its backoff, and blocks the messages ordered after it.
     Retrying {
-        /// Its position.
+        /// The position of the message that is waiting for its backoff.
         position: u64,
-        /// Its key, if the order is by key.
+        /// The blocking message's key, if the order is by key.
         key: Bytes,
-        /// When it is ready again.
+        /// When the message's backoff ends.
         until_ms: u64,
-        /// How many messages wait behind it.
+        /// How many later messages are blocked.
         behind: u64,
     },
     /// A parked message blocks the messages ordered after it.
     Blocked {
-        /// Its position.
+        /// The position of the parked message.
         position: u64,
-        /// Its key, if the order is by key.
+        /// The blocking message's key, if the order is by key.
         key: Bytes,
-        /// How many messages wait behind it.
+        /// How many later messages are blocked.
         behind: u64,
     },
     /// A message key is parked, so none of its messages is delivered.
     KeyParked {
-        /// The key.
+        /// The parked message key.
         key: Bytes,
-        /// How many messages are parked with it.
+        /// How many messages of this key are parked.
         messages: u64,
     },
     /// Messages of a key are waiting because a consumer holds earlier messages of the same key.
     Held {
-        /// The key.
+        /// The message key that the consumer holds.
         key: Bytes,
-        /// The position of the first held message.
+        /// The position of the key's first leased message.
         position: u64,
-        /// The consumer's name.
+        /// The consumer's label.
         consumer: String,
-        /// When its lease ends.
+        /// When the consumer's lease ends.
         until_ms: u64,
-        /// How many messages wait behind it.
+        /// How many later messages are blocked.
         behind: u64,
     },
     /// Messages failed and wait for their backoff.
@@ -172,20 +173,20 @@ pub enum Obstacle {
     },
     /// Messages are leased to consumers.
     Leased {
-        /// How many messages.
+        /// The number of leased messages.
         messages: u64,
-        /// One of the consumers.
+        /// The label of one of the consumers that hold messages.
         consumer: String,
         /// The position of the first message that this consumer holds.
         position: u64,
-        /// When that message's lease ends.
+        /// When the lease of the message at `position` ends.
         until_ms: u64,
     },
 }
 
-/// A subscription's obstacles, most serious first, and its statistics. Examines at most 100 keys
-/// and consumers. The list is empty only while deliveries are waiting for a later log entry to
-/// assign them. Refused if there is no such subscription.
+/// Lists the reasons why a subscription is not delivering, most serious first, with its statistics.
+/// Examines at most 100 keys and consumers. The list is empty only while deliveries are waiting for
+/// a later Raft entry to assign them. Refused if there is no such subscription.
 pub fn explain(
     store: &impl Read,
     namespace: &str,
@@ -239,7 +240,7 @@ pub fn explain(
     Ok((found, stat))
 }
 
-/// Adds the obstacles that come from missing, disconnected or saturated consumers.
+/// Adds the reasons for not delivering that come from missing, disconnected or saturated consumers.
 fn add_consumer_obstacles(
     store: &impl Read,
     id: SubId,
@@ -285,7 +286,8 @@ fn add_consumer_obstacles(
     Ok(())
 }
 
-/// Adds obstacles for the retrying, parked and leased messages that block no other messages.
+/// Adds the retrying, parked and leased messages that block no others to the reasons for not
+/// delivering.
 fn add_nonblocking_obstacles(
     store: &impl Read,
     id: SubId,
@@ -334,7 +336,7 @@ fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), 
     ))
 }
 
-/// In order `total`, the obstacle at the first unleased message, if any.
+/// In order `total`: why the first unleased message cannot be delivered, if there is a reason.
 fn total_order_obstacle(
     store: &impl Read,
     id: SubId,

@@ -12,13 +12,13 @@ use crate::tables::row::{self, Consumer};
 /// The leases of a consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Whether there is such a session.
+    /// Whether the consumer's session exists.
     pub is_session: bool,
     /// The leases in the order in which they were granted, which is mostly by priority and then by
     /// position.
     pub leases: Vec<Lease>,
-    /// Leases with this token or a later one were assigned after the state was read. Earlier ones
-    /// are in `leases`, or no longer held.
+    /// The subscription's next lease token when the state was read. A lease with an earlier token
+    /// is in `leases`, or is no longer held.
     pub next_token: u64,
 }
 

@@ -26,10 +26,11 @@ use crate::{lookup, quotas};
 
 /// The maximum number of incomplete fan-ins that `explain` reports for one queue.
 const FAN_INS_LISTED: usize = 20;
-/// The relayed `Join`s for one blocked queue may fill about `1 / BACKLOG_SHARE` of an outbox.
+/// All queues share one outbox for relaying `Join`s to another partition. Those for one blocked
+/// queue may fill about `1 / BACKLOG_SHARE` of it.
 const BACKLOG_SHARE: u64 = 8;
 
-/// The numbers and ids of a namespace's partitions in this shard.
+/// Maps each partition of a namespace that this shard stores to its internal namespace id.
 fn own_partitions(store: &impl Read, namespace: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
     let plain = Name::or_default("namespace", partitions::split(namespace).0)?;
     let mut found = BTreeMap::from_iter(lookup::find_namespace(store, plain)?.map(|id| (0, id)));
@@ -69,10 +70,10 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
     Ok(found)
 }
 
-/// Refuses a `Join` that this partition would refuse if its transaction ran here. A full queue does
-/// not cause a refusal, because a relayed join's message can wait for space. The message needs only
-/// the fields that decide whether its queue accepts it. If `removes` is set, the check assumes that
-/// the transaction deletes the join's record first.
+/// Checks a `Join` (a change to a fan-in or event) as if its transaction ran in this partition. A
+/// full queue does not cause a refusal, because a relayed join's message can wait for space. The
+/// message needs only the fields that decide whether its queue accepts it. If `removes` is set, the
+/// check assumes that the transaction deletes the join's record first.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
     crate::validate::check_join(&Join {
         removes: false,
@@ -101,8 +102,9 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
-        // Do not count pinned bytes: messages in transit may be waiting for this `Join` to be
-        // acknowledged, and their source partitions already limit them.
+        // Leave `pinned_bytes` out of the quota check: it includes messages being relayed, which
+        // may be waiting for this `Join` to be acknowledged. Their source partitions already limit
+        // them.
         let holds = Namespace {
             pinned_bytes: 0,
             ..quotas::read_usage(store, id)?
@@ -112,7 +114,7 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,
         // Any child may turn out to be the last one, which publishes the fan-in's message, because
-        // other children may still be in transit.
+        // other children's reports may still be on their way from other partitions.
         (JoinKind::Child, record) => {
             record.is_none_or(|it| it.open_children().is_some())
                 || lookup::whole_queue(store, namespace, &join.queue).is_ok()
@@ -177,9 +179,9 @@ pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool,
     Ok(exceeds_share(outbox.messages, outbox.bytes))
 }
 
-/// For each given queue and message key, finds the last `Join` that this partition is still
-/// relaying whose message has that queue and key. `messages` is consumed only if the partition is
-/// relaying any.
+/// For each given queue and message key, finds the last `Join` that will publish such a message and
+/// that this partition is still relaying. The iterator `messages` is consumed only if the partition
+/// is relaying any `Join`.
 pub fn joins_ahead<'a>(
     store: &impl Read,
     namespace: &str,
@@ -211,16 +213,17 @@ pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool
 /// Which earlier relayed changes to the same fan-in or event a request must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Earlier {
-    /// Only deletions of the fan-in or event, and cancellations of its wait.
+    /// Wait only for deletions of the fan-in or event, and for cancellations of its wait.
     Removals,
-    /// Deletions, cancellations and signals.
+    /// Wait for earlier deletions, cancellations and signals of the event.
     Signals,
-    /// All changes, including deletions and cancellations.
+    /// Wait for all earlier changes to the fan-in or event, including deletions and cancellations.
     Steps,
 }
 
-/// Finds the outbox's last parcel within `numbers` that is for the join `key` and of a kind that
-/// `earlier` selects. Returns the parcel's number.
+/// Finds the last change to the fan-in or event `key` that still waits in an outbox to another
+/// partition, and returns its relay number. Considers only the numbers in `numbers`, and the kinds
+/// of change that `earlier` selects.
 pub fn last_of_name(
     store: &impl Read,
     outbox: &[u8],
@@ -255,7 +258,7 @@ fn last_tagged(
 }
 
 /// Whether the fan-in or event under `key` can still complete, because it lacks a child, its signal
-/// or its waiter.
+/// or a message that waits for it.
 pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let Ok(key) = KvKey::of(key) else {
@@ -266,8 +269,8 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
         Found::Record(record) => return Ok(record.is_open()),
         _ => return Ok(false),
     };
-    // Check the timer's delayed message too, because the event's record does not change when the
-    // timer fires or is cancelled.
+    // The event's timeout is a delayed message. Check that message too, because the event's stored
+    // state does not change when the timeout fires or is cancelled.
     let Some(timer) = then.timer else {
         return Ok(false);
     };
@@ -284,15 +287,15 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
     Ok(false)
 }
 
-/// Whether the namespace had partitioned queues before version 7, and so may have join records in
-/// any partition.
+/// Whether the namespace had partitioned queues before version 7, and so may have the state of
+/// fan-ins and events in any partition.
 pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let row = quotas::read_usage(store, lookup::namespace(store, namespace)?)?;
     Ok(row.partitioned_queues > 0 && !row.is_partitioned_since_joins)
 }
 
-/// A queue's obstacles from joins: the first few incomplete fan-ins that it waits for, and the last
-/// relayed `Join` for it that was rejected.
+/// Explains which fan-ins and events hold up a queue: the first few incomplete fan-ins that will
+/// publish to it, and the last relayed `Join` for it that was rejected.
 pub(super) fn obstacles(
     store: &impl Read,
     namespace: u32,

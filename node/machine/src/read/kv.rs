@@ -17,9 +17,9 @@ use crate::tables::{Key, key};
 /// A key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KvEntry {
-    /// The key.
+    /// The entry's key in the key-value store.
     pub key: String,
-    /// Grows with every write in the namespace.
+    /// The version of the key's last write. Versions increase with every write in the namespace.
     pub version: u64,
     /// The value.
     pub value: Bytes,
@@ -94,7 +94,7 @@ pub fn kv_keys(
     Ok((found, false))
 }
 
-/// The number of keys that prevent a namespace from being deleted. Refused if there is no such
+/// The number of KV keys that prevent a namespace from being deleted. Refused if there is no such
 /// namespace.
 pub fn kept_keys(store: &impl Read, info: &NamespaceInfo) -> Result<u64, ReadError> {
     if info.queues > 0 || info.keys == 0 {
@@ -104,7 +104,8 @@ pub fn kept_keys(store: &impl Read, info: &NamespaceInfo) -> Result<u64, ReadErr
     Ok(info.keys.saturating_sub(disposable.len() as u64))
 }
 
-/// Lists up to one page of the keys that are deleted with their namespace.
+/// Lists up to one page of the KV keys that do not prevent deleting their namespace, and are
+/// deleted with it.
 pub(crate) fn disposable_keys(
     store: &impl Read,
     namespace: u32,

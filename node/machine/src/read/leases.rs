@@ -9,11 +9,11 @@ use crate::tables::{QueueId, chunk};
 /// One leased message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leased {
-    /// Its position.
+    /// The message's position in its queue.
     pub position: u64,
-    /// The token of its lease.
+    /// The token of the message's lease.
     pub token: u64,
-    /// When it was published, by replicated time.
+    /// When the message was published, in replicated time.
     pub published_at_ms: u64,
     /// The encoded [`crate::message::Message`].
     pub message: Bytes,

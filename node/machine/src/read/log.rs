@@ -23,10 +23,10 @@ use crate::tables::{Key, QueueId, key};
 
 pub use crate::tables::row::LogBounds;
 
-/// A queue, as a log.
+/// Describes a queue when it is read as a log with offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogInfo {
-    /// Its name.
+    /// The queue's name.
     pub name: String,
     /// An id that distinguishes this queue from earlier and later queues of the same name. It is
     /// the same in all partitions.
@@ -35,32 +35,33 @@ pub struct LogInfo {
     pub partitions: u32,
     /// The log settings; `None` for an ordinary queue.
     pub settings: Option<LogSettings>,
-    /// The revision of its settings.
+    /// The revision of the queue's settings.
     pub revision: u64,
-    /// Its offsets in this partition.
+    /// The log's range of offsets in this partition.
     pub bounds: LogBounds,
-    /// Its id, as in [`Applied::queues`](crate::Applied::queues).
+    /// The queue's id, as in [`Applied::queues`](crate::Applied::queues).
     pub queue: u64,
     /// The latest event time of any message appended to a log queue.
     pub latest_ms: u64,
     /// The ranges of offsets that were skipped after a data loss.
     pub skipped: Vec<std::ops::Range<u64>>,
-    /// When it was created in this partition.
+    /// When the queue was created in this partition.
     pub created_at_ms: u64,
     /// Whether the queue was created soon after a data loss, and so may replace a lost queue.
     pub may_replace_lost: bool,
 }
 
-/// The parameters of a read.
+/// The parameters of a read from a log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wanted {
-    /// The first offset.
+    /// The offset at which to start reading.
     pub offset: u64,
     /// The maximum size of the encoded messages.
     pub bytes_max: usize,
-    /// Returns the first message even if it exceeds `bytes_max`.
+    /// If set, the first message is returned even if it exceeds `bytes_max`.
     pub needs_one: bool,
-    /// Stops at open transactions, and skips aborted ones.
+    /// If set, the read stops at open transactions and skips aborted ones, like Kafka's
+    /// `read_committed`.
     pub is_committed: bool,
     /// Batches whose event times are all before this time may be skipped.
     pub from_time_ms: u64,
@@ -71,7 +72,7 @@ pub struct Wanted {
 pub struct Stretch {
     /// The offset of the first message.
     pub offset: u64,
-    /// When they were published.
+    /// When the messages were published.
     pub published_at_ms: u64,
     /// The length of each encoded message.
     pub lengths: Vec<u32>,
@@ -79,35 +80,36 @@ pub struct Stretch {
     pub messages: Bytes,
 }
 
-/// A part of a log.
+/// The result of one read from a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Records {
     /// The messages that were read, in offset order.
     pub stretches: Vec<Stretch>,
-    /// The offset at which the next read starts. No earlier offset is left to read.
+    /// The offset at which the next read should start. All readable messages before it have been
+    /// returned.
     pub next: u64,
 }
 
-/// A producer that a partition remembers.
+/// The state that a partition keeps for a Kafka-style producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppenderInfo {
-    /// Its id.
+    /// The producer's id.
     pub producer: u64,
-    /// See [`crate::command::Sequence::owner`].
+    /// Identifies the user who may use the producer id. See [`crate::command::Sequence::owner`].
     pub owner: u64,
-    /// Its epoch.
+    /// The producer's epoch.
     pub epoch: u32,
-    /// The sequence number of its last message in that epoch.
+    /// The sequence number of the producer's last message in its current epoch.
     pub last_sequence: Option<u32>,
-    /// When it last appended, or began or ended a transaction.
+    /// When the producer last appended, or began or ended a transaction.
     pub used_at_ms: u64,
-    /// The first offset of its open transaction.
+    /// The first offset of the producer's open transaction, if it has one.
     pub open_from: Option<u64>,
-    /// See [`crate::command::Mark::serial`].
+    /// The serial number of the producer's last transaction. See [`crate::command::Mark::serial`].
     pub serial: u64,
 }
 
-/// Describes a queue, in the partition that `namespace` names.
+/// Describes a queue as a log, in the partition that `namespace` names.
 pub fn log(store: &impl Read, namespace: &str, queue: &str) -> Result<LogInfo, ReadError> {
     Ok(read_log_info(
         store,
@@ -158,7 +160,8 @@ fn read_bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds,
         None => chunk::from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
     };
     if row.settings.retain.latest_per_key {
-        // As in a compacted topic, replacing a message does not put its offset out of range.
+        // As in a compacted Kafka topic, a message that a newer one of its key has superseded keeps
+        // its offset in the readable range.
         first = first.min(row.passed_to);
     }
     let bounds = row.log_bounds(first);
@@ -221,7 +224,8 @@ pub fn sub_identity(
     Ok((row.settings, [id.queue, row.seat.into()]))
 }
 
-/// Reads records. An offset outside the log is refused, unless it was issued before a data loss.
+/// Reads messages from a log by offset. An offset outside the log is refused, unless it was issued
+/// before a data loss.
 pub fn records(
     store: &impl Read,
     namespace: &str,
@@ -290,8 +294,8 @@ struct RecordsBuilder {
 }
 
 impl RecordsBuilder {
-    /// Adds as much of a chunk as fits, starting at position `at`. Returns the next position to
-    /// read.
+    /// Adds as many of a chunk's messages to the result as fit, starting at position `at`. Returns
+    /// the next position to read.
     fn add(
         &mut self,
         store: &impl Read,

@@ -21,12 +21,12 @@ use crate::tables::time::now_ms;
 /// A stored message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// Its position.
+    /// The message's position in its queue.
     pub position: u64,
-    /// When it was published, by replicated time.
+    /// When the message was published, in replicated time.
     pub published_at_ms: u64,
-    /// When it is or was due, after any rescheduling; `None` if no message of its batch was
-    /// delayed.
+    /// When the message is or was due, after any rescheduling; `None` if no message of its batch
+    /// was delayed.
     pub due_ms: Option<u64>,
     /// The encoded [`crate::message::Message`].
     pub message: Bytes,
@@ -44,9 +44,9 @@ pub struct Page {
     /// half-open. Superseded messages are not listed, as far as they can be distinguished from
     /// those deleted by a limit on age, size or count.
     pub missing: Vec<(u64, u64)>,
-    /// Where the page begins: the start that was asked for, as a position.
+    /// The position at which the page begins, resolved from the requested start.
     pub from: u64,
-    /// Where the next page starts. If it equals `end`, there is nothing more yet.
+    /// The position at which the next page starts. If it equals `end`, there is nothing more yet.
     pub next: u64,
     /// The position of the next message to be published, or of the first in an open Kafka
     /// transaction.
@@ -152,8 +152,8 @@ pub fn messages(
 /// A page under construction, with the counters that limit it.
 struct PageBuilder {
     page: Page,
-    /// Gaps from this position on are messages superseded by a later one of their key, which do not
-    /// count as missing.
+    /// Absent messages count as missing only below this position. From here on, they were
+    /// superseded by a later message of their key.
     missing_end: u64,
     /// Positions skipped after a data loss, which always count as missing.
     skipped: Vec<Skipped>,
@@ -163,7 +163,7 @@ struct PageBuilder {
 }
 
 impl PageBuilder {
-    /// Advances to `position`, and records the gap as missing.
+    /// Advances the page to `position`, and records the skipped positions as missing messages.
     fn skip_to(&mut self, position: u64) {
         let from = self.page.next;
         let to = position.min(self.missing_end);

@@ -95,19 +95,20 @@ pub fn now_ms(store: &impl Read) -> Result<u64, StoreError> {
     time::now_ms(store)
 }
 
-/// The digest of the state (P10), as maintained by [`crate::apply`]; zeros before the first entry.
-/// Fails only if the store does.
+/// The checksum of the replicated state (guarantee P10), as maintained by [`crate::apply`]; zeros
+/// before the first entry. Fails only if the store does.
 pub fn digest(store: &impl Read) -> Result<[u8; 16], StoreError> {
     Ok(crate::digest::stored(store)?.to_be_bytes())
 }
 
-/// The version that leaders may write: see [`crate::versions`]. Fails only if the store does.
+/// The active version of the entry format, which leaders may write: see [`crate::versions`]. Fails
+/// only if the store does.
 pub fn active_version(store: &impl Read) -> Result<u32, StoreError> {
     crate::versions::active(store)
 }
 
-/// How many times the cluster continued after losing its majority, and any data that only the lost
-/// members had. Fails only if the store does.
+/// How many times the cluster was recovered after losing its majority, and with it any data that
+/// only the lost members had. Fails only if the store does.
 pub fn data_loss_epoch(store: &impl Read) -> Result<u64, StoreError> {
     let ids: Option<Ids> = row::get(store, &key::ids())?;
     Ok(ids.unwrap_or_default().data_loss_epoch)
@@ -125,7 +126,8 @@ pub fn next_retry(store: &impl Read) -> Result<Option<u64>, StoreError> {
     next_timer(store, &[key::Due::Retry])
 }
 
-/// Like [`next_retry`], for a delayed or scheduled message, or one that a rate limit holds back.
+/// When the next delayed, scheduled or rate-limited message becomes ready. Like [`next_retry`], it
+/// is meant for tests.
 pub fn next_delayed(store: &impl Read) -> Result<Option<u64>, StoreError> {
     next_timer(store, &[key::Due::Delay, key::Due::Refill])
 }

@@ -15,25 +15,25 @@ use crate::tables::{Key, Table, key};
 /// A namespace with its quotas and usage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamespaceInfo {
-    /// Its name.
+    /// The namespace's name.
     pub name: String,
-    /// Grows with every change of its quotas.
+    /// Increases with every change of the namespace's quotas.
     pub revision: u64,
-    /// Its quotas.
+    /// The namespace's quotas.
     pub quotas: Quotas,
-    /// Queues.
+    /// The number of queues.
     pub queues: u64,
-    /// Subscriptions of its queues.
+    /// The number of subscriptions in all of the namespace's queues.
     pub subscriptions: u64,
-    /// Consumer sessions.
+    /// The number of consumer sessions.
     pub consumers: u64,
-    /// Producer sessions.
+    /// The number of producer sessions.
     pub producers: u64,
-    /// Keys in its KV.
+    /// The number of keys in the namespace's key-value store.
     pub keys: u64,
     /// The size of the KV's keys and values.
     pub kv_bytes: u64,
-    /// Idempotency keys that it remembers.
+    /// The number of idempotency keys that the namespace stores.
     pub idempotency_keys: u64,
     /// Stored bytes: messages, pending copies, exchanges, bindings, and keys and values of the KV.
     /// Messages of deleted queues count until they are swept.
@@ -74,7 +74,7 @@ pub fn namespaces(
             }
             None => None,
         };
-        // `default` has no row, so merge it into the sorted order.
+        // The namespace `default` has no name row, so merge it into the sorted listing here.
         let is_default = default_is_ahead && next.is_none_or(|next| default < next);
         let (name, id) = match (&row, next) {
             _ if is_default => (default, NAMESPACE_DEFAULT),

@@ -1,15 +1,16 @@
-//! Computes where numbering resumes after data loss.
+//! Computes the value at which positions, lease tokens and ids resume after a data loss.
 
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};
 use crate::tables::{Table, key, time};
 
-/// Numbering resumes at the Unix time in microseconds. This is above the numbers of every earlier
-/// epoch, even an epoch unknown to this state, unless that epoch issued a million numbers per
-/// second throughout. JSON and databases represent such numbers exactly until the year 2255.
+/// After a data loss, positions, tokens and ids resume at the Unix time in microseconds. This is
+/// above the numbers of every earlier epoch, even an epoch unknown to this state, unless that epoch
+/// issued a million numbers per second throughout. JSON and databases represent such numbers
+/// exactly until the year 2255.
 pub const NUMBERS_PER_MS: u64 = 1000;
-/// How many numbers to skip if the clock cannot be used: as many as a queue uses in eleven days at
-/// 100,000 messages per second.
+/// How many positions, tokens and ids to skip after a data loss if the clock cannot be used: as
+/// many as a queue uses in eleven days at 100,000 messages per second.
 const LOST_MAX: u64 = 100_000_000_000;
 
 /// The value for [`BeginEpoch`](crate::command::BeginEpoch) if only this replica's state survives:
@@ -45,13 +46,14 @@ pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreE
     })
 }
 
-/// The approximate time at which numbering resumed, if this number was issued after a data loss.
+/// Estimates when the cluster recovered from a data loss, given a position, token or id that was
+/// issued afterwards. `None` for other numbers.
 pub fn loss_time_ms(number: u64) -> Option<u64> {
     (number >= LOST_MAX).then_some(number / NUMBERS_PER_MS)
 }
 
-/// The lowest position that may still be issued. Every recovery raises it. Fails only if the store
-/// does.
+/// The lowest position that may still be issued. Every recovery from a data loss raises it. Fails
+/// only if the store does.
 pub fn numbers_from(store: &impl Read) -> Result<u64, StoreError> {
     Ok(row::get::<Ids>(store, &key::ids())?.map_or(0, |ids| ids.numbers_from))
 }

@@ -14,8 +14,9 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Relayed, StoredParcel, Via};
 use crate::tables::{Key, key};
 
-/// Lists the first number of each of an outbox's parcels in a range, up to as many as fit in one
-/// [`onward`] query. Runs in the source partition.
+/// Lists the batches in an outbox to another partition, each by the relay number of its first
+/// message. Returns at most `ONWARD_QUESTION_MAX` that start in `range`. Runs in the source
+/// partition.
 pub fn parcel_numbers(
     store: &impl Read,
     outbox: &[u8],
@@ -34,7 +35,7 @@ pub fn parcel_numbers(
     Ok(found)
 }
 
-/// The number of the outbox's first parcel at or after `from`.
+/// The relay number of the first batch at or after `from` in an outbox to another partition.
 pub fn first_parcel(
     store: &impl Read,
     outbox: &[u8],
@@ -48,8 +49,8 @@ pub fn first_parcel(
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
 
-/// The source partition and relay number of the received parcel whose messages the parcel `number`
-/// passes on.
+/// If the outgoing batch `number` passes on messages received from another partition: that
+/// partition, and the relay number under which they arrived.
 pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
     let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
     Ok(stored
@@ -57,18 +58,19 @@ pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, Sto
         .map(|via| (via.source, via.number)))
 }
 
-/// A relayed parcel with messages that have not reached their last partition yet.
+/// A batch received from another partition, some of whose messages are still being passed on to
+/// their final partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Onward {
-    /// The parcel's first number in its source partition.
+    /// The relay number of the batch's first message in its source partition.
     pub parcel: u64,
-    /// The relay numbers, in this shard, of some of the parcel's messages that are still in
-    /// transit.
+    /// The relay numbers, in this shard, of some of the batch's messages that have not reached
+    /// their final partition.
     pub span: Span,
 }
 
-/// Finds which of the given parcels from `outbox` have messages that are still in transit to
-/// further partitions. Runs in the target partition.
+/// Finds which of the given batches, received from another partition's `outbox`, have messages that
+/// are still being passed on to further partitions. Runs in the receiving partition.
 pub fn onward(
     store: &impl Read,
     outbox: &Relay,
@@ -101,8 +103,9 @@ pub fn onward(
     Ok(found)
 }
 
-/// The outbox's progress marker from before version 7, if messages that were passed on from that
-/// outbox are still in transit.
+/// Before version 7, passed-on messages were tracked per source outbox instead of per batch.
+/// Returns that record for `outbox`, if some of its messages have not reached their final
+/// partition.
 fn legacy_marker(
     store: &impl Read,
     namespace: u32,
@@ -119,8 +122,8 @@ fn legacy_marker(
     let Some(span) = marker.as_ref().and_then(|marker| marker.onward) else {
         return Ok(None);
     };
-    // If the source is in this shard too, the range of relay numbers may include the source's own
-    // parcels. Those are waiting for the result of this query, so ignore them.
+    // If the source partition is in this shard too, the range of relay numbers may include its own
+    // outgoing batches. Those are waiting for the result of this query, so ignore them.
     for placed in outboxes(store, Some(&outbox.namespace))?
         .iter()
         .filter(|it| it.queue == outbox.queue)

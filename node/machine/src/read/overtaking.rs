@@ -1,5 +1,5 @@
-//! Reads the ordering constraints that decide which of an outbox's parcels may
-//! [overtake](crate::command::Relay::overtakes) others.
+//! Reads the ordering constraints that decide which batches in an outbox to another partition may
+//! be relayed [ahead of](crate::command::Relay::overtakes) earlier ones.
 
 use twox_hash::XxHash3_64;
 
@@ -12,20 +12,21 @@ use crate::shared;
 use crate::store::{Read, StoreError};
 use crate::tables::{Key, key};
 
-/// The ordering constraints of a parcel that waits to be relayed to a workflow.
+/// The ordering constraints of a batch that waits to be relayed to a workflow in another partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queued {
-    /// The number of its first message.
+    /// The relay number of the batch's first message.
     pub number: u64,
-    /// Whether the parcel holds a child run, a signal, a cancel or a resume.
+    /// Whether the batch may be relayed ahead of earlier ones. True if it holds a child workflow
+    /// run, a signal, a cancel or a resume.
     pub may_overtake: bool,
-    /// Hashes of the keys of the runs that the parcel starts, or of the id of the run that it
-    /// signals. Parcels that share a hash keep their order. Empty for a cancel.
+    /// Hashes of the keys of the workflow runs that the batch starts, or of the id of the run that
+    /// it signals. Batches that share a hash are relayed in order. Empty for a cancel.
     pub sequences: Vec<u64>,
 }
 
-/// Reads a page of an outbox from the number `first` on. Also returns where the next page begins,
-/// unless this is the last.
+/// Reads the ordering constraints of a page of batches in an outbox to another partition, from the
+/// relay number `first` on. Also returns where the next page begins, unless this is the last.
 pub fn queued(
     store: &impl Read,
     outbox: &[u8],

@@ -20,37 +20,37 @@ const COUNT_DEFAULT: u32 = 20;
 /// A message's state in a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum State {
-    /// It could be leased now.
+    /// The message could be leased now.
     Ready,
-    /// A consumer holds it.
+    /// The message is leased to a consumer.
     Leased,
-    /// It is not due yet.
+    /// The message is not due yet.
     Delayed,
-    /// It waits for its backoff.
+    /// The message waits for its retry backoff.
     Retrying,
-    /// It is parked.
+    /// The message is parked.
     Parked,
-    /// It is done, but still stored.
+    /// The subscription has finished with the message, which is still stored.
     Done,
 }
 
 /// A message as returned by a peek.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peeked {
-    /// Its position.
+    /// The message's position in its queue.
     pub position: u64,
-    /// Its state.
+    /// The message's state in the subscription.
     pub state: State,
     /// Whether the message is parked only because an earlier message of its key is parked.
     pub with_key: bool,
-    /// Failures so far, plus one; 0 if the message is done, since the count is then no longer
-    /// stored.
+    /// The delivery attempt: failures so far, plus one. 0 if the message is done, since the count
+    /// is then no longer stored.
     pub attempt: u32,
-    /// When it was published, by replicated time.
+    /// When the message was published, in replicated time.
     pub published_at_ms: u64,
-    /// Token of its current lease; 0 if not leased.
+    /// The token of the message's current lease; 0 if it is not leased.
     pub token: u64,
-    /// The label of the consumer that holds it.
+    /// The label of the consumer that holds the message, if it is leased.
     pub consumer: String,
     /// When the message's lease, delay or backoff ends, in replicated time; 0 in any other state.
     pub due_at_ms: u64,
@@ -60,7 +60,7 @@ pub struct Peeked {
     pub message: Bytes,
 }
 
-/// Consecutive positions that share a state.
+/// A range of consecutive messages that are in the same state.
 struct Stretch {
     first: u64,
     end: u64,
@@ -86,7 +86,7 @@ pub fn peek(
     peek_where(store, namespace, (queue, sub), (from, count), is_wanted)
 }
 
-/// Like [`peek`], for any set of states.
+/// Reads messages without leasing them like [`peek`], but selects any set of states.
 pub fn peek_where(
     store: &impl Read,
     namespace: &str,
@@ -99,7 +99,8 @@ pub fn peek_where(
     Ok(peek_range(store, id, &sub, scanned, count, is_wanted)?)
 }
 
-/// Like [`peek_where`], within `positions`. Messages that are not scanned yet count as ready.
+/// Reads the messages within `positions` like [`peek_where`]. Messages that the subscription has
+/// not scanned yet count as ready.
 pub(super) fn peek_range(
     store: &impl Read,
     id: SubId,
@@ -185,8 +186,8 @@ fn stretch_at(
     }
     let covering = runs::before(store, id, at.saturating_add(1))?.filter(|run| run.end() > at);
     if let Some(run) = covering {
-        // A range of messages that wait behind their keys may mix parked and unparked keys, so
-        // check each message.
+        // Messages that wait behind others of their key count as parked if the key is parked. One
+        // range may mix parked and unparked keys, so check each message.
         let singly = run.state == runs::State::Waiting && sub.queued_parked > 0;
         let state = match run.state {
             runs::State::Leased { .. } => State::Leased,

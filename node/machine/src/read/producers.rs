@@ -12,17 +12,17 @@ use crate::tables::{Key, key};
 /// A producer session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerInfo {
-    /// Its name.
+    /// The producer session's name.
     pub name: String,
     /// How many times the session has been opened.
     pub epoch: u64,
-    /// The last sequence number that it has published; 0 if none.
+    /// The last sequence number that the session has published; 0 if none.
     pub last_seq: u64,
     /// The producer has received the receipts up to this sequence number.
     pub acked_seq: u64,
-    /// When it was used last, by replicated time.
+    /// When the session was last used, in replicated time.
     pub used_at_ms: u64,
-    /// How long it is kept while idle, in milliseconds.
+    /// How long the session is kept while idle, in milliseconds.
     pub ttl_ms: u64,
 }
 

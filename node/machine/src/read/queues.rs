@@ -13,50 +13,50 @@ use crate::subs::forward;
 use crate::tables::row::{self, Queue, Sub};
 use crate::tables::{Key, QueueId, Table, key};
 
-/// A queue, as listed.
+/// Describes a queue in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueInfo {
-    /// Its name.
+    /// The queue's name.
     pub name: String,
-    /// The settings, filter and forward rules of its `default` subscription, unless that was
-    /// deleted.
+    /// The settings, filter and forward rules of the queue's `default` subscription, unless that
+    /// was deleted.
     pub settings: Option<(Settings, Option<Filter>, Forward)>,
-    /// When it was created, by replicated time.
+    /// When the queue was created, in replicated time.
     pub created_at_ms: u64,
     /// The settings of the queue itself.
     pub queue: QueueSettings,
     /// Grows with every change of the queue's settings.
     pub revision: u64,
-    /// Patterns of the subjects that are routed to it.
+    /// The patterns of the subjects that are routed to the queue.
     pub routes: Vec<String>,
-    /// Statistics of its `default` subscription, unless that was deleted. A log queue without that
-    /// subscription reports its own size.
+    /// Statistics of the queue's `default` subscription, unless that was deleted. A log queue
+    /// without that subscription reports its own size.
     pub stat: Option<Stat>,
     /// The number of partitions; 0 if the queue is not partitioned. For a partitioned queue, `stat`
     /// is set only if the request names a partition.
     pub partitions: u32,
-    /// Whether it is a log queue.
+    /// Whether the queue is a log queue.
     pub is_log: bool,
 }
 
-/// A subscription, as listed.
+/// Describes a subscription in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubInfo {
-    /// Its name.
+    /// The subscription's name.
     pub name: String,
-    /// Its settings, defaults filled in.
+    /// The subscription's settings, with the defaults filled in.
     pub settings: Settings,
-    /// Its filter, if any.
+    /// The subscription's filter, if any.
     pub filter: Option<Filter>,
-    /// Its limits, and how long it keeps statuses.
+    /// The subscription's rate and concurrency limits, and how long it keeps message statuses.
     pub options: SubOptions,
-    /// Its forward rules.
+    /// The subscription's forward rules.
     pub forward: Forward,
-    /// Grows with every change of settings and filter.
+    /// Increases with every change of the subscription's settings or filter.
     pub revision: u64,
-    /// Whether it is paused.
+    /// Whether the subscription is paused.
     pub paused: bool,
-    /// Its statistics.
+    /// The subscription's statistics.
     pub stat: Stat,
 }
 

@@ -20,7 +20,7 @@ use crate::tx::Tx;
 use crate::versions::{self, OUTBOXES};
 use crate::work::Budget;
 
-/// Where messages go.
+/// The result of routing a batch of messages through exchanges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routing {
     /// The target queues with their messages, sorted by queue name.
@@ -29,7 +29,8 @@ pub struct Routing {
     pub delays_ms: Vec<u64>,
 }
 
-/// Routes messages, and refuses one that a queue would never accept.
+/// Computes which queues exchanges route these messages to, without storing them. Refuses a message
+/// that one of its queues would never accept.
 pub fn routing(
     store: &impl Read,
     namespace: &str,
@@ -100,8 +101,8 @@ pub fn routing(
     })
 }
 
-/// The queues with a schema that exchanges route these messages to, sorted by name. Unlike
-/// [`routing`], it leaves it to the state machine to refuse messages.
+/// Lists the queues that have a schema and that exchanges route these messages to, sorted by name.
+/// Unlike [`routing`], this refuses no message: the state machine does that later.
 pub fn reached_queues(
     store: &impl Read,
     namespace: &str,

@@ -70,8 +70,9 @@ pub(super) fn key_after(all: &Key, after: &str, bytes_max: usize) -> Result<Key,
     Ok(last.ok_or_else(invalid)?.next())
 }
 
-/// Binary search for the number of the first row under `all` for which `is_true` fails. The numbers
-/// must have no gaps, and `is_true` must also fail for every later row.
+/// Binary search over the numbered rows under the key prefix `all`: returns the first number for
+/// which `is_true` fails. The numbers must have no gaps, and `is_true` must also fail for every
+/// later row.
 pub(super) fn partition_point<T: Message + Default>(
     store: &impl Read,
     all: &Key,

@@ -11,7 +11,7 @@ use crate::tables::{QueueId, key};
 /// protobuf tags are frozen.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct QueueRule {
-    /// The queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// Identifies the schema. See [`crate::command::QueueSettings::rule`].

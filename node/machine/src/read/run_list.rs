@@ -18,10 +18,10 @@ use crate::workflows::journal;
 /// How many runs a workflow has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunCounts {
-    /// The number of runs in each state of [`RunState::ALL`]. Finished runs count only while they
-    /// are retained.
+    /// The number of workflow runs in each state of [`RunState::ALL`]. Finished runs count only
+    /// while they are retained.
     pub by_state: [u64; RunState::ALL.len()],
-    /// All runs that have ever finished.
+    /// Counts of all workflow runs that have ever finished, including those no longer retained.
     pub total: Endings,
     /// The total number of signals that were never consumed by their runs.
     pub unread_signals: u64,
@@ -62,8 +62,8 @@ pub fn run_counts(
     Ok(RunCounts::of(&found.workflow, &found.queue, &found.sub))
 }
 
-/// Lists at most `count` runs after the cursor, which are in `state` if that is given. Also counts
-/// all runs. A call reads a bounded number of rows, so a page may be short.
+/// Lists at most `count` workflow runs after the paging cursor, only those in `state` if it is
+/// given. Also counts all runs. A call reads a bounded number of rows, so a page may be short.
 pub fn runs(
     store: &impl Read,
     namespace: &str,
@@ -98,7 +98,8 @@ pub fn runs(
     ))
 }
 
-/// The lowest sort key (order and position) that comes after a paging cursor in this partition.
+/// Where a listing of workflow runs resumes in this partition: the lowest sort key and position
+/// after the paging cursor.
 #[derive(Clone, Copy, Default)]
 struct Start {
     order: u64,
@@ -157,7 +158,8 @@ impl List {
             0 => chunk::at_time(store, queue, start.order, 0, found.queue.next_position)?,
             position => position,
         };
-        // A run that is parked only because an earlier run of its key is parked counts as queued.
+        // A workflow run that is parked only because an earlier run of its key is parked counts as
+        // queued.
         let may_match = |message: State| match state {
             None => message != State::Done,
             Some(RunState::Queued) => matches!(message, State::Ready | State::Parked),

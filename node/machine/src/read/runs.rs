@@ -17,7 +17,7 @@ use crate::tables::{Failure, LaneId, RunId, SubId, Table, key, time};
 use crate::workflows::journal;
 use crate::workflows::settings::Limits;
 
-/// Maximum number of parked runs to search for the one that blocks a key.
+/// The maximum number of parked workflow runs to search for the one that blocks a key.
 const PARKED_SEARCH_MAX: usize = 1000;
 /// How long after the first use of a patch (a versioned change to a workflow's code) workers with
 /// the old code may still be running.
@@ -26,17 +26,17 @@ const DEPLOYMENT_MS: u64 = 3_600_000;
 /// A workflow run, without its journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunInfo {
-    /// Its id.
+    /// The workflow run's id.
     pub id: String,
-    /// Its key; may be empty.
+    /// The run's key; may be empty. Runs with the same key execute one at a time.
     pub key: Bytes,
-    /// The position of its message.
+    /// The position of the run's message in the workflow's queue.
     pub position: u64,
-    /// Its state.
+    /// The workflow run's state.
     pub state: RunState,
-    /// When it was started.
+    /// When the run was started.
     pub started_ms: u64,
-    /// When it ended; 0 while it is unfinished.
+    /// When the run ended; 0 while it is unfinished.
     pub ended_ms: u64,
     /// In the state `Waiting`: what the run waits for.
     pub waiting_for: String,
@@ -45,22 +45,22 @@ pub struct RunInfo {
     pub wakes_ms: u64,
     /// Why the run failed, was parked or is being retried.
     pub error: String,
-    /// The label of the consumer that executes it.
+    /// The label of the consumer that executes the run.
     pub worker: String,
     /// How many signals the run has received but not consumed.
     pub unread: u64,
-    /// Whether it was asked to cancel.
+    /// Whether the run was asked to cancel.
     pub is_cancelled: bool,
 }
 
-/// A run, with a page of its journal.
+/// A workflow run, with a page of its journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunDetails {
-    /// The run.
+    /// The workflow run's summary.
     pub run: RunInfo,
-    /// Its result, in the state `Completed`.
+    /// The run's result, in the state `Completed`.
     pub result: Bytes,
-    /// The stack trace of its error; may be empty.
+    /// The stack trace of the run's error; may be empty.
     pub stack: String,
     /// In the state `Queued`: the id of the earlier run with the same key that this run waits for;
     /// may be empty.
@@ -68,13 +68,14 @@ pub struct RunDetails {
     /// The journal entries with their numbers. Of those before the latest restart, only signals
     /// that were unread at that time are included.
     pub entries: Vec<(u64, Entry)>,
-    /// The number at which the next page begins.
+    /// The number of the journal entry at which the next page begins.
     pub next: u64,
     /// The number after the journal's last entry.
     pub end: u64,
-    /// See [`Record::sequence`](crate::command::Record::sequence).
+    /// How many `Record` commands workers have applied to the run. The next one must carry this as
+    /// its [`Record::sequence`](crate::command::Record::sequence).
     pub records: u64,
-    /// Replicated time. Every later entry has this time or a later one.
+    /// The replicated time of this read. No later journal entry has an earlier time.
     pub now_ms: u64,
     /// The workflow's limits.
     pub limits: Limits,
@@ -87,7 +88,7 @@ pub struct RunDetails {
     pub earlier_patches: Vec<String>,
 }
 
-/// A workflow in one partition.
+/// The rows of a workflow that a query has looked up in one partition.
 pub(super) struct Found {
     pub(super) id: SubId,
     pub(super) queue: Queue,
@@ -101,7 +102,7 @@ fn workflow_row(store: &impl Read, namespace: &str, name: &str) -> Result<Workfl
     Ok(*workflow.ok_or_else(|| Refusal::not_a_workflow(name))?)
 }
 
-/// Refused unless the queue exists and is a workflow. It may be partitioned.
+/// Checks that the queue exists and is a workflow, partitioned or not.
 pub fn require_workflow(store: &impl Read, namespace: &str, name: &str) -> Result<(), ReadError> {
     workflow_row(store, namespace, name).map(drop)
 }
@@ -121,8 +122,8 @@ pub(super) fn find_workflow(
     })
 }
 
-/// Reads the latest run with an id, and at most `count` entries from the number `from` on. A page
-/// may be short. Refused if there is no such run.
+/// Reads the latest workflow run with an id, and at most `count` of its journal entries from the
+/// number `from` on. A page may be short. Refused if there is no such run.
 pub fn run(
     store: &impl Read,
     namespace: &str,
@@ -140,7 +141,7 @@ pub fn run(
     read_details(store, &found, run, from, count)
 }
 
-/// Like [`run`], for the run whose message has this position.
+/// Reads a workflow run and its journal like [`run`], but finds the run by its message's position.
 pub fn run_at(
     store: &impl Read,
     namespace: &str,
@@ -252,8 +253,8 @@ fn read_entries(
     Ok((found, next))
 }
 
-/// The failure that caused a run to be parked or retried. Older failures are ignored: they stay
-/// stored even after the run has made progress.
+/// The failure that caused a workflow run to be parked or retried. Older failures are ignored: they
+/// stay stored even after the run has made progress.
 fn current_failure(message: &Peeked) -> Option<&Failure> {
     let is_parked = message.state == State::Parked && !message.with_key;
     message
@@ -302,7 +303,8 @@ pub(super) fn to_run_info(header: &Journal, position: u64, message: Option<&Peek
     info
 }
 
-/// The id of the other run, if any, that blocks the run at `position` because it has the same key.
+/// The id of the other workflow run, if any, that blocks the run at `position` because it has the
+/// same key.
 fn holder_of_key(store: &impl Read, found: &Found, position: u64) -> Result<String, StoreError> {
     let queue = found.id.queue;
     let lane = LaneId {

@@ -12,7 +12,7 @@ use crate::tables::row::{Queue, Sub};
 use crate::tables::time::now_ms;
 use crate::tables::{SubId, chunk};
 
-/// Exact counts of a subscription. `length` = `ready` + `leased` + `delayed` + `retrying` +
+/// Exact message counts of a subscription. `length` = `ready` + `leased` + `delayed` + `retrying` +
 /// `parked`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stat {
@@ -42,18 +42,19 @@ pub struct Stat {
     pub oldest_age_ms: u64,
     /// Attached consumers.
     pub consumers: u32,
-    /// Totals by outcome.
+    /// The numbers of messages that were acknowledged, expired, dropped and so on.
     pub counts: Counts,
-    /// Positions that a new or moved subscription has not scanned yet. Not included in the counts
-    /// above.
+    /// The number of positions that the subscription has yet to scan after its creation or a seek.
+    /// Not included in the other counts.
     pub unseen: u64,
     /// Dead letters and other copies that are waiting for their target queues, summed over all
-    /// subscriptions of the queue. Not included in the counts above.
+    /// subscriptions of the queue. Not included in the other counts.
     pub pending_copies: u64,
 }
 
 impl Stat {
-    /// These statistics `passed_ms` later, assuming that no entry was applied meanwhile.
+    /// Returns these statistics as they would be `passed_ms` later, if no entry was applied
+    /// meanwhile.
     #[must_use]
     pub fn older_by(mut self, passed_ms: u64) -> Self {
         if self.first_position != 0 {
@@ -82,7 +83,7 @@ pub struct Readiness {
     pub stat: Stat,
 }
 
-/// Reads a subscription's [`Readiness`].
+/// Reads whether a subscription can deliver a message now. See [`Readiness`].
 pub fn readiness(
     store: &impl Read,
     namespace: &str,

@@ -11,10 +11,10 @@ use crate::store::Read;
 use crate::tables::hash::id_of;
 use crate::tables::{EventKind, Failures, SubId, key, row, time};
 
-/// The latest message with an id, in one subscription.
+/// The status of the latest message with a given id, in one subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Its state and failures, without its bytes.
+    /// The message's state and failures, without its contents.
     pub message: Peeked,
     /// The progress that a consumer last reported.
     pub progress: Bytes,
@@ -25,9 +25,9 @@ pub struct Status {
 /// How a message left its subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finished {
-    /// Acknowledged, cancelled, expired, discarded or dropped.
+    /// How the message finished: acknowledged, cancelled, expired, discarded or dropped.
     pub outcome: EventKind,
-    /// When, by replicated time.
+    /// When the message finished, in replicated time.
     pub at_ms: u64,
     /// The result that was reported with the acknowledgement.
     pub result: Bytes,
@@ -114,10 +114,10 @@ fn status_from_row(kept: row::Status) -> Status {
     }
 }
 
-/// Like [`status`], but adjusted for clients if the message waits for an event. A waiter whose
-/// message is in transit to another partition is reported as delayed instead of cancelled. Once
-/// that message arrives, the waiter is unknown in this partition. A waiter without a timer is
-/// reported at position 0.
+/// Like [`status`], but adjusted for clients if the message is one that an event will publish.
+/// While it is being relayed to another partition, it is reported as delayed instead of cancelled;
+/// once it arrives, it is unknown here. If the event has no timeout, the message is reported at
+/// position 0.
 pub fn current_status(
     store: &impl Read,
     namespace: &str,

@@ -8,30 +8,30 @@ use crate::command::Order;
 use crate::lookup;
 use crate::store::{Read, StoreError};
 
-/// A queue's subscriptions.
+/// A queue with the statistics of each of its subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueSummary {
     /// The queue's name.
     pub name: String,
-    /// Sorted by name.
+    /// The queue's subscriptions, sorted by name.
     pub subs: Vec<SubSummary>,
     /// The number of partitions; 0 if the queue is not partitioned. The statistics cover only one
     /// partition.
     pub partitions: u32,
-    /// Whether its messages are workflow runs.
+    /// Whether the queue's messages are workflow runs.
     pub is_workflow: bool,
 }
 
 /// A subscription's statistics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubSummary {
-    /// Its name.
+    /// The subscription's name.
     pub name: String,
-    /// Its delivery order.
+    /// The subscription's delivery order.
     pub order: Order,
-    /// Whether it is paused.
+    /// Whether the subscription is paused.
     pub paused: bool,
-    /// Its counts.
+    /// The subscription's statistics.
     pub stat: Stat,
 }
 

@@ -16,11 +16,11 @@ use crate::{lookup, ops, versions};
 /// A queue with its options.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Declared {
-    /// The queue.
+    /// The queue's settings and statistics.
     pub info: QueueInfo,
-    /// Its options.
+    /// The queue's options, such as its dead-letter exchange.
     pub options: QueueOptions,
-    /// The consumers of its `default` subscription that are not passive.
+    /// The number of non-passive consumers of the queue's `default` subscription.
     pub consumers: u32,
 }
 
@@ -33,7 +33,7 @@ pub enum Bindings<'a> {
     ToQueue(&'a str),
 }
 
-/// A queue with its options.
+/// Reads a queue's settings and statistics together with its options.
 pub fn declared(store: &impl Read, namespace: &str, name: &str) -> Result<Declared, ReadError> {
     let id = lookup::queue(store, namespace, name)?;
     let info = super::queue(store, namespace, name)?;
@@ -105,9 +105,9 @@ pub fn stopped_bindings(
     })
 }
 
-/// Whether any queue has yet to get its copies of the publish identified by
-/// [`Transacted::fan_out`](crate::reply::Transacted). Copies that wait for space in their queue do
-/// not count.
+/// Whether a publish that fans out over several Raft entries has yet to reach some of its queues.
+/// [`Transacted::fan_out`](crate::reply::Transacted) identifies it. Copies that only wait for space
+/// in their queue do not count.
 pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Result<bool, ReadError> {
     let backlog = ops::backlog(store, lookup::namespace(store, namespace)?)?;
     Ok(backlog.is_some_and(|(_, oldest)| oldest <= fan_out))

@@ -15,7 +15,7 @@ use crate::tables::{EventKind, Key, QueueId, Table, key};
 /// A message's events in its queue's trace, in chronological order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// What happened.
+    /// The message's lifecycle events, oldest first.
     pub events: Vec<TraceEvent>,
     /// The trace row at which the next page starts, or 0 if this is the last page.
     pub next: u64,
@@ -24,18 +24,18 @@ pub struct Trace {
 /// One event in a message's lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEvent {
-    /// When, by replicated time.
+    /// When the event happened, in replicated time.
     pub time_ms: u64,
-    /// What happened.
+    /// What happened to the message.
     pub kind: EventKind,
     /// The subscription in which the event happened. Empty if that subscription was deleted, or for
     /// a publish or a purge, which affect all subscriptions.
     pub subscription: String,
-    /// The consumer that holds or held it; 0 if the event involves no lease.
+    /// The consumer that holds or held the message; 0 if the event involves no lease.
     pub consumer: u64,
     /// The token of the consumer's lease.
     pub token: u64,
-    /// Which attempt it was.
+    /// The number of the delivery attempt that the event belongs to.
     pub attempt: u32,
     /// The consumer's label, or the name of the producer session that published the message.
     pub name: String,
@@ -128,8 +128,8 @@ fn to_trace_event(
     }
 }
 
-/// The number of the first row that can mention a position. Binary search works because numbers
-/// have no gaps and the queue's next position never decreases.
+/// The number of the first trace row that can mention the message at `position`. Binary search
+/// works because row numbers have no gaps and the queue's next position never decreases.
 fn first_row_for(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
     let all = key::of_queue(Table::Trace, id);
     partition_point(

@@ -19,20 +19,21 @@ use crate::versions::{self, JOINS};
 use crate::workflows::settings::unsupported;
 use crate::{lookup, routes, shared};
 
-/// An outbox to other partitions.
+/// Describes an outbox, in which messages or queue definitions wait to be relayed to other
+/// partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outbound {
     /// The outbox's row key, which identifies it within the shard.
     pub key: Bytes,
-    /// The namespace, without a partition.
+    /// The namespace's name, without a partition suffix.
     pub namespace: String,
     /// The partition that owns the outbox.
     pub source: u32,
-    /// The partition that its messages are for.
+    /// The partition that the outbox's messages are relayed to.
     pub target: u32,
-    /// The kind of parcels in the outbox.
+    /// The kind of item that the outbox holds, such as messages or queue definitions.
     pub cargo: Cargo,
-    /// As in [`Relay`].
+    /// The queue that the outbox's messages are for. May be empty, as in [`Relay`].
     pub queue: String,
     /// How many messages or queue definitions the outbox holds.
     pub messages: u64,
@@ -41,15 +42,17 @@ pub struct Outbound {
 /// A parcel (a batch of messages) that waits in an outbox to another partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The relay numbers of the parcel's messages.
+    /// The relay numbers of the batch's messages: their sequence numbers among all that this shard
+    /// relays.
     pub numbers: Range<u64>,
-    /// The partitions that must receive the parcel; empty if its queue was deleted.
+    /// The partitions that must receive the batch; empty if its queue was deleted.
     pub targets: Range<u32>,
-    /// If the parcel holds a queue definition: the queue's name.
+    /// If the relayed item is a queue definition: the queue's name.
     pub queue: String,
 }
 
-/// The outboxes of one partition, or of the whole shard.
+/// Lists the outboxes in which items wait to be relayed to other partitions: those of one
+/// partition, or of the whole shard.
 pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbound>, ReadError> {
     let id = namespace
         .map(|name| lookup::namespace(store, name))
@@ -60,7 +63,7 @@ pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbou
     )
 }
 
-/// The outboxes whose keys have this prefix.
+/// Lists the outboxes to other partitions whose row keys have this prefix.
 pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>, ReadError> {
     let mut from = all.clone();
     let mut found = Vec::new();
@@ -94,24 +97,26 @@ pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>,
     Ok(found)
 }
 
-/// Whether an outbox has parcels.
+/// Whether this outbox to another partition still holds anything to relay.
 pub fn has_outbox(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
     Ok(store.get(outbox)?.is_some() && !is_ignored(store, outbox)?)
 }
 
-/// Whether a shard split is moving this outbox, so that it must not be relayed. Only some of its
-/// parcels may be here, and if the later ones were relayed, their target would take the earlier
-/// ones for duplicates.
+/// Whether a shard split is moving this outbox to another partition, so that it must not be
+/// relayed. Only some of its batches may be here, and if the later ones were relayed, their target
+/// would take the earlier ones for duplicates.
 fn is_ignored(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
     Ok(Role::read(store)?.ignores(key::namespace_of_transit(outbox)?))
 }
 
-/// The oldest parcels of an outbox: as many as one relay takes, or all definitions.
+/// Lists the oldest batches in an outbox to another partition: as many as fit in one `Relay`
+/// command. For an outbox of queue definitions, lists all of them.
 pub fn waiting(store: &impl Read, outbox: &[u8]) -> Result<Vec<Waiting>, StoreError> {
     waiting_from(store, outbox, 0)
 }
 
-/// Like [`waiting`], but skips the parcels that begin below `first`.
+/// Lists the batches that wait to be relayed like [`waiting`], but skips those whose first relay
+/// number is below `first`.
 pub fn waiting_from(
     store: &impl Read,
     outbox: &[u8],
@@ -166,8 +171,8 @@ pub(super) fn stored_parcel(store: &impl Read, number: u64) -> Result<StoredParc
         .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
 }
 
-/// Builds the command that delivers these parcels to the partition `target`, with as many of them
-/// as fit. Parcels that were already trimmed are skipped.
+/// Builds the command that relays these batches to the partition `target`, with as many of them as
+/// fit. Batches that have already left the outbox are skipped.
 pub fn relay(
     store: &impl Read,
     outbox: &Outbound,
@@ -238,8 +243,8 @@ fn oldest_parcel(store: &impl Read) -> Result<u64, StoreError> {
         .map_or(Ok(0), |(place, _)| key::last_u64(&place))
 }
 
-/// Finds the first parcel in `span` that is still in transit, and returns the key of its outbox.
-/// `None` if all have arrived.
+/// Finds the first batch with a relay number in `span` that is still being relayed to another
+/// partition, and returns the key of its outbox. `None` if all have arrived.
 pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreError> {
     let found = store.first(&key::parcel(span.first), &key::parcel(span.last).next())?;
     found
@@ -247,7 +252,8 @@ pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreE
         .transpose()
 }
 
-/// The relay number of a queue's latest definition that has not reached all partitions yet, if any.
+/// The relay number of a queue's latest definition (its settings and subscriptions), if that has
+/// not reached all partitions yet.
 pub fn defining(
     store: &impl Read,
     namespace: &str,

@@ -14,11 +14,11 @@ use crate::tables::{Key, Table, key};
 pub struct UserInfo {
     /// The user's id. A user that is recreated under the same name gets a new id.
     pub id: u64,
-    /// Grows with every change.
+    /// Increases with every change to the user.
     pub revision: u64,
-    /// Its name.
+    /// The user's name.
     pub name: String,
-    /// Its credentials and grants.
+    /// The user's credentials and grants.
     pub user: User,
 }
 

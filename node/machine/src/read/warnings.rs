@@ -25,9 +25,11 @@ pub enum Warning {
     NoTarget(String, String),
     /// A forward rule is stopped, because its owner was deleted or lacks a permission for it.
     RuleStopped(String, String),
-    /// Forward rules lead from the target back to this queue, where a copy is not forwarded again.
+    /// The forward rules form a cycle back to this queue. A copy that returns here is not forwarded
+    /// again.
     Cycle(String, String),
-    /// The route's owner was deleted, or may not consume all its subjects.
+    /// A subject route is stopped, because its owner was deleted or may not consume all its
+    /// subjects.
     RouteStopped(String),
     /// A binding from this exchange to the queue is stopped, because none of its owners has the
     /// required permissions.
@@ -38,14 +40,16 @@ pub enum Warning {
     /// Dead letters or forwarded copies are blocked. The fields are their target, their number and
     /// the reason.
     CopiesBlocked(String, u64, Blocked),
-    /// A queue with a dead-letter exchange has dropped this many copies.
+    /// The queue has a dead-letter exchange, and this many of its dead letters or other copies were
+    /// dropped.
     CopiesDropped(u64),
     /// After the queue was partitioned, the new partitions of this subscription wait for partition
     /// 0 to finish the message at this position.
     Partitioning(String, u64),
 }
 
-/// The warnings for a queue. The search for cycles reads at most [`PEEK_ROWS_MAX`] rules.
+/// Lists a queue's warnings. The search for cycles of forward rules reads at most [`PEEK_ROWS_MAX`]
+/// rules.
 pub fn warnings(
     store: &impl Read,
     namespace: &str,
@@ -63,8 +67,8 @@ pub fn warnings(
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
             if find_queue(store, id.namespace, to)?.is_none() {
-                // Only partition 0 warns about a missing target, because the other partitions relay
-                // such copies to it.
+                // Only partition 0 warns that a forward rule's target queue is missing: other
+                // partitions relay the copies for unknown queues to partition 0.
                 if matches!(
                     quorate_terms::partitions::split(namespace).1,
                     None | Some(0)
@@ -139,7 +143,8 @@ fn topology_warnings(
     }
     let Options { options, owner, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
     if let Some(DeadLetter { exchange, routing_key }) = options.dead_letter
-        // Without an exchange or a routing key, each message names its own queue.
+        // With neither an exchange name nor a routing key, each dead letter goes to the queue that
+        // its own routing key names, so there is no single target to check.
         && let Some(to) = Some(exchange.clone()).filter(|name| !name.is_empty()).or(routing_key)
         && !Owners::of_topology(versions::active(store)?).may_forward(store, owner.as_ref(), queue, &to)?
     {
@@ -158,7 +163,7 @@ pub fn forwarded_from(
     Ok(forward_sources(store, namespace, queue)?)
 }
 
-/// [`forwarded_from`], for a namespace's id.
+/// The queues that forward to this one, like [`forwarded_from`], but given the namespace's id.
 pub(crate) fn forward_sources(
     store: &impl Read,
     namespace: u32,
@@ -166,7 +171,8 @@ pub(crate) fn forward_sources(
 ) -> Result<Vec<String>, StoreError> {
     let mut found = BTreeSet::new();
     for rule in read_rules(store, &key::forwards(namespace), &mut { PEEK_ROWS_MAX })? {
-        // The rules of a deleted queue stay until they are swept.
+        // Check that the source queue exists: a deleted queue's forward rules stay until they are
+        // swept.
         if rule.rules.queues().any(|to| to == queue)
             && find_queue(store, namespace, &rule.queue)?.is_some()
         {

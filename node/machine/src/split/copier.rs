@@ -20,19 +20,20 @@ const IMPORT_BYTES: usize = 512 << 10;
 /// meanwhile.
 const SEARCHES_MAX: usize = 4 * IMPORT_ROWS_MAX;
 
-/// Scans the rows of the moving namespaces once, and sends again those that change afterwards.
+/// Copies the namespaces that a shard split moves: scans their rows once, and resends those that
+/// change afterwards.
 pub struct Copier {
     namespaces: BTreeSet<u32>,
     sender: u64,
     imports: u64,
     /// Where the scan continues; `None` once it is complete.
     cursor: Option<Key>,
-    /// The keys before the cursor that have changed since they were sent.
+    /// The keys of rows that were already sent to the target shard, and have changed since.
     changed: BTreeSet<Bytes>,
     changed_bytes: usize,
 }
 
-/// The rows of one import.
+/// The rows collected for one `Import` command.
 #[derive(Default)]
 struct Rows {
     all: Vec<ImportedRow>,
@@ -40,7 +41,7 @@ struct Rows {
 }
 
 impl Rows {
-    /// Adds a row, unless the import is full.
+    /// Adds a row, unless the `Import` command is full. Returns whether it did.
     fn try_add(&mut self, key: Bytes, value: Option<Bytes>) -> bool {
         let bytes = self.bytes + key.len() + value.as_ref().map_or(0, Bytes::len);
         let fits = self.all.len() < IMPORT_ROWS_MAX && bytes <= IMPORT_BYTES;
@@ -84,7 +85,7 @@ impl Copier {
         }
     }
 
-    /// Builds the next import.
+    /// Builds the next `Import` command, which carries rows to the target shard.
     ///
     /// # Errors
     /// The store failed.
@@ -112,8 +113,8 @@ impl Copier {
     fn add_changed(&mut self, store: &impl Read, rows: &mut Rows) -> Result<(), StoreError> {
         while let Some(key) = self.changed.first().cloned() {
             let mut value = store.get(&key)?;
-            // Check the row's owner again: some keys are only numbers, which another namespace may
-            // have taken since.
+            // Check again which namespace owns the row: some keys are only a number, which another
+            // namespace may have reused since.
             if let Some(found) = &value
                 && !owner_of(store, &key, found.clone())?.goes_with(&self.namespaces)
             {
@@ -144,12 +145,13 @@ impl Copier {
         Ok(())
     }
 
-    /// The number of imports that were built.
+    /// The number of `Import` commands built so far.
     pub fn imports(&self) -> u64 {
         self.imports
     }
 
-    /// The number of changed rows that are left to send; `None` until the scan is complete.
+    /// The number of changed rows that are left to resend to the target shard; `None` until the
+    /// scan is complete.
     pub fn rows_left(&self) -> Option<usize> {
         self.cursor.is_none().then_some(self.changed.len())
     }

@@ -30,10 +30,11 @@ pub(crate) struct Departure {
     pub ids: Vec<u32>,
     #[prost(string, repeated, tag = "2")]
     pub names: Vec<String>,
-    /// When the sweep begins. Absent until the catalogue has the new placements.
+    /// When deletion of the moved namespaces' rows begins. Absent until the catalogue places them
+    /// in their new shard.
     #[prost(uint64, optional, tag = "3")]
     pub sweep_at_ms: Option<u64>,
-    /// The key at which the sweep continues; empty before it begins.
+    /// The key at which deletion of the moved namespaces' rows continues; empty before it begins.
     #[prost(bytes = "bytes", tag = "4")]
     pub cursor: Bytes,
     /// Whether only the rows of producers and jobs are left. They are deleted last, because other
@@ -45,10 +46,11 @@ pub(crate) struct Departure {
 /// The progress of a shard that is the target of a split.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Importing {
-    /// See [`crate::command::Import::sender`].
+    /// Identifies the source shard's leader that sends the rows. See
+    /// [`crate::command::Import::sender`].
     #[prost(uint64, tag = "1")]
     pub sender: u64,
-    /// The number of applied imports.
+    /// The number of `Import` commands applied so far.
     #[prost(uint64, tag = "2")]
     pub count: u64,
 }

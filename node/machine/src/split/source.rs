@@ -19,8 +19,8 @@ use crate::tables::{Key, Table, key};
 use crate::tx::Tx;
 use crate::{lookup, read};
 
-/// Handing over namespaces reads the whole garbage table, so it is postponed while that table has
-/// more rows than this.
+/// A split reads the whole table of pending background work when it hands over namespaces, so it is
+/// postponed while that table has more rows than this.
 const GARBAGE_ROWS_MAX: u64 = 2048;
 /// The delay before the rows of moved namespaces are deleted, so that requests which were already
 /// admitted still learn of the move.
@@ -59,8 +59,8 @@ fn has_too_much_garbage(rows: &impl Read) -> Result<bool, StoreError> {
     for _ in 0..=GARBAGE_ROWS_MAX {
         match rows.first(&from, &end)? {
             None => return Ok(false),
-            // Wait for the pending measurement of log sizes too, because it visits the queues of
-            // all namespaces.
+            // Also postpone the handover while log sizes are still to be measured, because that
+            // work visits the queues of all namespaces.
             Some((row, _)) if row == key::unmeasured_logs()[..] => return Ok(true),
             Some((row, _)) => from = Key::read(&row)?.next(),
         }

@@ -22,8 +22,8 @@ pub(crate) fn update_import_role<S: Store>(
     let entry = layout.shard(shard).filter(|entry| entry.is_active);
     match tx.role {
         Role::Ordinary if layout.is_split_target(shard) => store_progress(tx, Importing::default()),
-        // Serve only after applying as many imports as the layout requires. A replica that was
-        // recovered without the last ones must never serve.
+        // Serve only after applying as many `Import` commands as the cluster layout requires. A
+        // replica that was recovered without the last ones must never serve.
         Role::Importing(done) if entry.is_some_and(|it| (1..=done.count).contains(&it.imports)) => {
             tx.role = Role::Ordinary;
             tx.effects.extend([Effect::Moved, Effect::InTransit]);
@@ -68,7 +68,8 @@ pub(crate) fn import<S: Store>(tx: &mut Tx<'_, S>, command: Import) -> Done {
 
 fn store_row<S: Store>(tx: &mut Tx<'_, S>, row: ImportedRow) -> Result<(), StoreError> {
     let key = Key::read(&row.key)?;
-    // Bodies are not in the digest, so the old one need not be read.
+    // Message bodies are not part of the state's checksum (digest), so the old value need not be
+    // read.
     let old = match is_body(&key) {
         true => None,
         false => tx.rows.get(&key)?,

@@ -36,12 +36,12 @@ use crate::work::{Kind, rows_per_message};
 
 /// How many consumers are searched for an idle one that can take a suspected poison message.
 pub(super) const IDLE_SEARCH_MAX: u64 = 16;
-/// The minimum rows touched to lease messages to one more consumer.
+/// The minimum cost of leasing messages to one more consumer, in rows of the work budget.
 const ROWS_PER_LEASE: u64 = 8;
 
-/// Assigns messages in the subscriptions that this entry touched or earlier entries left
-/// unfinished. A minimum budget is guaranteed. A subscription that is not reached gets its turn
-/// before any other gets a second one.
+/// Assigns messages to consumers in the subscriptions that this Raft entry changed, or that earlier
+/// entries had no work budget left for. A minimum budget is guaranteed. Every subscription is
+/// served once before any is served again.
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     limits::unthrottle_tenants(tx)?;
     let all = key::all_unassigned();
@@ -88,7 +88,8 @@ fn is_unfinished<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError
 /// An entry's work budget for assigning messages.
 pub(super) struct Allowance {
     until: u64,
-    /// Nothing has been assigned yet. The first assignment is always allowed.
+    /// Whether this Raft entry has assigned nothing yet. Its first assignment is allowed regardless
+    /// of the budget.
     pub(super) none_yet: bool,
 }
 
@@ -137,7 +138,7 @@ fn assign<S: Store>(
     Ok(())
 }
 
-/// Whether a waiting consumer might still get a message.
+/// Whether the subscription may have a deliverable message and a consumer with credit for it.
 fn has_more<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64) -> Result<bool, StoreError> {
     let sub = tx.sub(id)?;
     let offered = sub.returned + tail.saturating_sub(sub.cursor);
@@ -210,8 +211,8 @@ fn assign_round_robin<S: Store>(
     }
 }
 
-/// The waiting consumers that have the highest priority among them, in the order of
-/// [`next_waiting`].
+/// The consumers with credit left that have the highest priority among those, in the round-robin
+/// order of [`next_waiting`].
 pub(super) fn highest_priority_waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -315,7 +316,8 @@ fn assign_to_key_holders<S: Store>(
         let mut fields = key::Fields::of(&row);
         let position = fields.u64()?;
         let consumer = fields.u64()?;
-        // An ended consumer gets no more of a key, even though its leases are not released yet.
+        // A consumer whose session has ended gets no more messages of its keys, even though its
+        // leases are not released yet.
         if set_aside == Some(consumer)
             || tx
                 .find_consumer(consumer)?
@@ -392,8 +394,8 @@ fn lease_available<S: Store>(
             _ => runs::first_ready(&tx.rows, id, 0)?,
         };
         take -= match run {
-            // In order `key`, each message is leased separately, so the work budget limits their
-            // number.
+            // In order `key`, each message is leased separately, so the work budget limits how many
+            // are leased.
             Some(run) => {
                 let limit = if sub.is_keyed() {
                     take.min(budget.count(tx, rows_per_message(true)))
@@ -514,7 +516,7 @@ fn lease_ready<S: Store>(
     lease(tx, id, consumer, part, budget)
 }
 
-/// Leases `count` messages from the tail: those at or after the cursor, which were never delivered.
+/// Leases `count` messages that were never delivered: those from the subscription's cursor on.
 fn lease_new<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -536,8 +538,8 @@ fn lease_new<S: Store>(
     lease_run(tx, id, consumer, Run::fresh(first, count, State::Ready))
 }
 
-/// Leases a range of messages that has already been removed from the subscription's rows and
-/// counters.
+/// Leases a range of messages to a consumer. The caller must already have removed the range from
+/// the subscription's rows and counters.
 pub(super) fn lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

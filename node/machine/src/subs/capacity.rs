@@ -60,10 +60,10 @@ pub(crate) fn check_capacity<S: Store>(
     }
 }
 
-/// Whether the queue alone exceeds the byte quota by more than the reserve for fan-ins and events.
-/// Joins are charged to partition 0 when they begin, so nothing else limits the messages that they
-/// relay to this partition. Only this queue's size counts, so that other queues cannot block these
-/// messages.
+/// Whether this queue alone exceeds the byte quota by more than the reserve for the messages of
+/// fan-ins and events. Those are charged to partition 0 when they begin, so nothing else limits
+/// what they relay to this partition. Only this queue's size counts, so that other queues cannot
+/// block these messages.
 fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let namespace = tx.namespace(queue.namespace)?;
     let quota = namespace.quotas().bytes;
@@ -87,8 +87,9 @@ fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
         > bytes_max)
 }
 
-/// Whether this is a single relayed message that alone exceeds the queue's byte limit. Its
-/// publisher can no longer be notified, and refusing it would block its outbox forever.
+/// Whether this is a single message, relayed from another partition, that alone exceeds the queue's
+/// byte limit. Its publisher can no longer be notified, and refusing it would block the messages
+/// relayed after it forever.
 pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[u32]) -> bool {
     let limit = || {
         tx.loaded_queue(queue)
@@ -112,8 +113,8 @@ pub(crate) fn admits_oversized<S: Store>(
                 .all(|size| size.messages == 0)))
 }
 
-/// The limit checks of [`check_capacity`], on rows that are already loaded. The refusal names the
-/// first subscription in `names` that lags too far.
+/// Returns the refusal, if any, for a publish that exceeds a limit, like [`check_capacity`] but on
+/// rows that are already loaded. It names the first subscription in `names` that lags too far.
 pub(crate) fn capacity_refusal(
     queue: &Queue,
     subs: &[(SubId, Sub)],
@@ -130,7 +131,8 @@ pub(crate) fn capacity_refusal(
     )
 }
 
-/// A queue's settings without the limits that [`super::ready_limit`] enforces.
+/// A queue's settings without the limits that count only ready messages. [`super::ready_limit`]
+/// enforces those.
 fn settings_without_ready_limits(queue: &Queue) -> QueueSettings {
     match queue.ready_limit {
         Some(_) => QueueSettings {
@@ -234,7 +236,7 @@ fn exceeds_limit(sum: u64, limit: u64) -> bool {
     limit != 0 && sum > limit
 }
 
-/// Whether a queue or one of its subscriptions has a limit.
+/// Whether a queue has a size limit, or one of its subscriptions has a lag limit.
 pub(crate) fn is_limited<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let row = tx.queue(queue)?;
     let limited = row.settings.max_length != 0 || row.settings.max_bytes != 0;
@@ -279,7 +281,8 @@ fn backlog_sizes<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<Siz
 }
 
 /// Drops the oldest messages until `messages` messages and `bytes` bytes are gone. Stops when the
-/// entry is full, but only after dropping as much as was published, so that the excess never grows.
+/// Raft entry's work budget is spent, but only after dropping as much as was published, so that the
+/// excess never grows.
 fn drop_oldest<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

@@ -14,11 +14,12 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::{ids, shared};
 
-/// An entry that has touched this many rows schedules a sweep of the whole queue, instead of
-/// marking each chunk.
+/// Once a Raft entry has touched this many rows, it schedules one sweep of the whole queue instead
+/// of a separate check for each chunk that may be unneeded.
 const MARKING_ROWS_MAX: u64 = 3 * ENTRY_ROWS;
 
-/// Deletes the unneeded chunks in `from..to`. Those beyond the work budget are left to ticks.
+/// Deletes the chunks in `from..to` that nothing needs any more. Later ticks handle those that
+/// exceed the work budget.
 pub(crate) fn release<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -151,7 +152,7 @@ pub(crate) fn remove_dependents<S: Store>(
     forward::delete_body(tx, queue, chunk.first)
 }
 
-/// Removes a chunk's expiry timers, and its share of the byte counts.
+/// Removes a chunk's expiry timers, and subtracts its size from the byte counters.
 pub(crate) fn remove_timers_and_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -169,8 +170,8 @@ pub(crate) fn remove_timers_and_counts<S: Store>(
     ready_limit::remove_sizes(tx, queue, chunk.first)
 }
 
-/// The expiries of a chunk: time, first position and number of messages, for each stretch of
-/// messages that expire together.
+/// Groups a chunk's messages into ranges that expire together. Returns each range's expiry time,
+/// first position and message count.
 pub(crate) fn expiries(chunk: &Chunk) -> Vec<(u64, u64, u32)> {
     let mut found: Vec<(u64, u64, u32)> = Vec::new();
     if !chunk.has(EXPIRES) {

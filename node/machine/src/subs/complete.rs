@@ -15,7 +15,7 @@ use crate::workflows;
 /// Why messages leave a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// The subscription filtered the messages out, or never had to deliver them.
+    /// The subscription's filter rejected the messages, or it never had to deliver them.
     Skipped,
     Acknowledged,
     Cancelled,
@@ -24,8 +24,8 @@ pub(crate) enum Why {
     Dropped,
 }
 
-/// Completes a range of messages that has already been removed from the subscription's rows and
-/// counters.
+/// Marks a range of messages as done. The caller must already have removed the range from the
+/// subscription's rows and counters.
 pub(crate) fn complete<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -103,9 +103,9 @@ pub(crate) fn remove_part<S: Store>(
     Ok(())
 }
 
-/// Completes several ranges of messages at once. Chunks are released only after all ranges are
-/// counted: their rows are already removed, so a chunk that one of them still needs would look
-/// unneeded.
+/// Marks several ranges of messages as done. Unneeded chunks are deleted only after all ranges are
+/// processed: the ranges' rows are already removed, so a chunk that one of them still needs would
+/// look unneeded.
 pub(crate) fn complete_all<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -120,8 +120,8 @@ pub(crate) fn complete_all<S: Store>(
     Ok(())
 }
 
-/// Records the completion of a range of messages whose rows are already removed. The caller must
-/// release its chunks.
+/// Records the outcome of a range of finished messages whose rows are already removed. The caller
+/// must then delete any chunks that are no longer needed.
 pub(crate) fn record_completion<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -154,7 +154,7 @@ pub(crate) fn record_completion<S: Store>(
     let row = tx.sub(sub)?;
     row.bytes_done += bytes;
     match why {
-        // The caller records any trace event for these outcomes.
+        // These outcomes need no counter or trace event here: the caller records any.
         Why::Skipped | Why::Acknowledged | Why::Cancelled => return Ok(()),
         Why::Expired => row.counts.expired += run.count,
         Why::Discarded => row.counts.discarded += run.count,

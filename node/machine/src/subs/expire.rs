@@ -9,7 +9,7 @@ use crate::tables::{LaneId, SubId};
 use crate::tx::Tx;
 
 /// Expires the messages in `from..to`. Leased ones expire when they are requeued, and parked ones
-/// never do. The caller must release their chunks.
+/// never do. The caller must then delete any chunks that are no longer needed.
 pub(crate) fn expire<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -17,7 +17,7 @@ pub(crate) fn expire<S: Store>(
     to: u64,
 ) -> Result<(), StoreError> {
     let tail = tx.queue(sub.queue)?.next_position;
-    // Unscanned messages expire when the subscription scans them.
+    // Stop at the end of the scanned messages. Later ones expire when the subscription scans them.
     let to = to.min(tx.sub(sub)?.scanned_end(tail));
     let cursor = tx.sub(sub)?.cursor;
     let mut at = from;
@@ -56,8 +56,8 @@ fn expire_part<S: Store>(
         State::Leased { .. } => Ok(()),
         _ if run.kept => Ok(()),
         State::Parked | State::Blocked => Ok(()), // parked messages never expire
-        // A message that waits behind its key counts as parked if the key is parked, and then does
-        // not expire.
+        // A message that waits behind others of its key counts as parked if the key is parked, and
+        // then does not expire.
         State::Waiting if keyed => expire_waiting(tx, sub, run, from, to),
         _ => {
             remove_part(tx, sub, run, from, to)?;

@@ -11,7 +11,7 @@ use crate::tables::{Failure, Failures, Key, SubId, key, row};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The bytes charged for a row in addition to its value.
+/// The bytes charged to the quota for a row of failure reasons, in addition to its value.
 const KEY_BYTES: u64 = 32;
 
 /// Splits a failure into its reason and stack trace. Entries before version 6 have no stack traces.
@@ -23,7 +23,8 @@ pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
     }
 }
 
-/// Records a failure reason for every message in `run`, which is about to be written.
+/// Records a failure reason for every message in the range `run`. The caller stores `run`
+/// afterwards.
 pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -101,7 +102,7 @@ pub(crate) fn update_byte_count<S: Store>(
     Ok(())
 }
 
-/// Deletes the failure reasons of `from..to`.
+/// Deletes the failure reasons of the messages `from..to`.
 pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -116,7 +117,7 @@ pub(crate) fn remove<S: Store>(
     Ok(())
 }
 
-/// Copies the failure reasons of `from..to` to a subscription's new internal id.
+/// Copies the failure reasons of the messages `from..to` to a subscription's new internal id.
 pub(crate) fn migrate<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,

@@ -19,7 +19,7 @@ use crate::tables::{Key, SubId, Table, row};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// Starts migrating a subscription's consumers to its new internal id.
+/// Starts migrating a subscription's consumers to the new internal id that a seek or purge gave it.
 pub(crate) fn start_migration<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
     let seat = SubId {
@@ -49,8 +49,8 @@ pub(crate) fn start_ending<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<
     Ok(())
 }
 
-/// Continues ending and migrating consumers within the work budget, always at least one. Returns
-/// true if none is left.
+/// Continues ending the consumers of deleted subscriptions, and migrating consumers after a seek or
+/// purge. Stays within the work budget, but handles at least one. Returns true if none is left.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_consumer_teardowns();
     let before = tx.steps.len();
@@ -87,7 +87,8 @@ pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(tx.rows.uncharged_store().first(&all, &all.end())?.is_some())
 }
 
-/// Stores the consumer at which the migration resumes, or clears the marker if it is complete.
+/// Stores the consumer at which migration to a subscription's new id resumes, or deletes the
+/// progress row if all have migrated.
 fn save_progress<S: Store>(
     tx: &mut Tx<'_, S>,
     seat: SubId,
@@ -101,8 +102,8 @@ fn save_progress<S: Store>(
     }
 }
 
-/// Migrates the consumers from `from` on within the work budget. `must_progress` guarantees some
-/// progress. Returns the consumer at which it stopped.
+/// Migrates the consumers from the id `from` on to the subscription's new id, within the work
+/// budget. `must_progress` guarantees some progress. Returns the consumer at which it stopped.
 fn migrate_consumers<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -135,7 +136,7 @@ fn migrate_consumers<S: Store>(
     Ok(None)
 }
 
-/// Revokes a consumer's leases under the subscription's old id, within the work budget. Returns the
+/// Revokes a consumer's leases from before a seek or purge, within the work budget. Returns the
 /// first position that the consumer still holds.
 fn revoke_old_leases<S: Store>(
     tx: &mut Tx<'_, S>,

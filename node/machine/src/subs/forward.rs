@@ -31,9 +31,9 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses rules that name a missing queue, which is usually a mistake. The queue may still be
-/// deleted later. Also refuses a target with a schema, because no leader validates copies. Only
-/// partition 0 has all queues, so the others skip the check.
+/// Refuses forward rules whose target queue is missing, which is usually a mistake. The queue may
+/// still be deleted later. Also refuses a target with a schema, because forwarded copies are never
+/// validated. Only partition 0 has all queues, so the others skip the check.
 pub(crate) fn check_targets<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -73,13 +73,13 @@ pub(crate) fn check_not_a_target<S: Store>(
     .into())
 }
 
-/// The rules of a subscription.
+/// Reads a subscription's forward rules.
 pub(crate) fn of(rows: &impl Read, id: SubId) -> Result<Forward, StoreError> {
     Ok(row::get(rows, &key::forward(id))?
         .map_or_else(Forward::default, |row: Forwarding| row.rules))
 }
 
-/// Replaces a subscription's rules with ones that have passed [`check`].
+/// Replaces a subscription's forward rules with ones that have passed [`check`].
 pub(crate) fn set<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -150,9 +150,9 @@ pub(crate) fn schedule_copies<S: Store>(
     Ok(())
 }
 
-/// Whether a message that a consumer parks is removed instead, because the queue has a dead-letter
-/// exchange or the consumer discards such messages. The queue's labels take precedence, since the
-/// consumer may not know a new policy.
+/// Whether a message that a consumer asks to park is removed instead, because the queue has a
+/// dead-letter exchange or the consumer discards such messages. A policy in the queue's labels
+/// overrides the consumer's, which may be out of date.
 pub(crate) fn removes_parked<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

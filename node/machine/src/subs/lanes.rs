@@ -50,8 +50,8 @@ pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result
     Ok(chunk::at(rows, queue, position)?.map_or(0, |chunk| chunk.lane(position)))
 }
 
-/// Makes a message its key's next deliverable one if the key has no other messages, and returns
-/// whether it did. The caller must then store the message as ready.
+/// If a message is the only unfinished one of its key, records it as the key's next message to
+/// deliver, and returns true. The caller must then store the message as ready.
 pub(crate) fn offer_if_empty<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -65,8 +65,8 @@ pub(crate) fn offer_if_empty<S: Store>(
     Ok(is_alone)
 }
 
-/// Adds a ready message to its key's lane. It is offered for delivery if the key has no other
-/// messages, and is queued behind them otherwise.
+/// Adds a ready message to its key's ordering state (lane). It becomes deliverable if the key has
+/// no other messages, and is queued behind them otherwise.
 pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
     if offer_if_empty(tx, id, run.first)? {
         return runs::place(
@@ -89,7 +89,7 @@ pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result
     advance(tx, id)
 }
 
-/// Queues a waiting, retrying or blocked message in its key's lane.
+/// Adds a waiting, retrying or blocked message to those queued for its message key.
 pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
     tx.rows
         .insert(&id.queued_row_key(run.first), bytes::Bytes::new())?;
@@ -97,8 +97,8 @@ pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Resul
     runs::place(tx, id.sub, run)
 }
 
-/// Removes a message from its key's queue. The caller updates the run (range of messages) that
-/// holds it.
+/// Removes a message from those queued for its message key. The caller updates the run (range of
+/// messages) that holds it.
 fn unqueue<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -128,8 +128,8 @@ fn update_queued_counts<S: Store>(
     Ok(())
 }
 
-/// Removes an unleased message in `state` from its key's lane. The caller updates the run (range of
-/// messages) that holds it.
+/// Removes an unleased message in `state` from its key's ordering state (lane). The caller updates
+/// the run (range of messages) that holds it.
 pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -145,8 +145,8 @@ pub(crate) fn remove<S: Store>(
     advance(tx, id)
 }
 
-/// Moves a queued message from retrying to waiting after its backoff. `run` has already been
-/// removed from the rows and counters.
+/// Ends the retry backoff of a message in order `key`: it now only waits for earlier messages of
+/// its key. `run` has already been removed from the subscription's rows and counters.
 pub(crate) fn end_backoff<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -164,8 +164,8 @@ pub(crate) fn end_backoff<S: Store>(
     advance(tx, id)
 }
 
-/// Records a lease in the lane of the message's key. The message is either the one offered for
-/// delivery, or the next one for the consumer that already holds the key.
+/// Records a lease in the ordering state (lane) of the message's key. The message is either the one
+/// offered to any consumer, or the next one for the consumer that already holds the key.
 pub(crate) fn record_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -197,8 +197,8 @@ pub(crate) fn remove_lease<S: Store>(
     Ok(())
 }
 
-/// Removes a finished leased message from its key's lane, and offers the key's next message for
-/// delivery.
+/// Removes a finished leased message from its key's ordering state (lane), and offers the key's
+/// next message for delivery.
 pub(crate) fn finish<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -214,8 +214,8 @@ pub(crate) fn finish<S: Store>(
     advance(tx, id)
 }
 
-/// Offers a key's next eligible message for delivery, and withdraws an earlier offer that is no
-/// longer valid.
+/// Makes the next eligible message of a key deliverable. If another of its messages was deliverable
+/// and no longer should be, queues that one again.
 pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     let offered = lane.offered;
@@ -276,8 +276,8 @@ fn withdraw_offer<S: Store>(
     )
 }
 
-/// If the message that the key offered for delivery has since been leased, according to `state`,
-/// moves it to the key's leases. Returns whether it did.
+/// Updates a key's ordering state, which may be stale: if its deliverable message has been leased
+/// since, according to `state`, lists it among the key's leases. Returns whether it did.
 pub(crate) fn move_offer_to_leases(lane: &mut row::Lane, state: State) -> bool {
     let State::Leased { consumer, .. } = state else {
         return false;
@@ -287,8 +287,8 @@ pub(crate) fn move_offer_to_leases(lane: &mut row::Lane, state: State) -> bool {
     true
 }
 
-/// Lists the first `limit` lanes (per-key states) in hash order, for queries. Leases that the
-/// stored lanes omit are filled in.
+/// Lists the ordering state of the first `limit` message keys in hash order, for queries. Adds the
+/// leases that the stored state does not record yet.
 pub(crate) fn list(
     rows: &impl Read,
     sub: SubId,
@@ -307,7 +307,7 @@ pub(crate) fn list(
         .collect()
 }
 
-/// The position of the first message in a key's lane, for queries.
+/// The position of a message key's first unfinished message in its ordering state, for queries.
 pub(crate) fn first_position(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
     let stored = lane_store::LaneStore::default().get(rows, id)?;
     let lane: row::Lane = match stored {
@@ -323,7 +323,7 @@ pub(crate) fn first_position(rows: &impl Read, id: LaneId) -> Result<Option<u64>
         .min())
 }
 
-/// Whether a key is parked.
+/// Whether a message key is parked.
 pub(crate) fn is_parked(rows: &impl Read, id: LaneId) -> Result<bool, StoreError> {
     Ok(rows.get(&key::parked_lane(id.sub, id.lane))?.is_some())
 }
@@ -335,7 +335,7 @@ fn first_queued(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError>
         .transpose()
 }
 
-/// The run (range of messages) that holds a queued message, if its state is `Waiting`.
+/// Reads the range of messages that contains `position`, if they wait behind others of their key.
 fn waiting_run(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
     Ok(runs::at(rows, sub, position)?.filter(|run| run.state == State::Waiting))
 }
@@ -370,7 +370,7 @@ fn update_next_index<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), Sto
     Ok(())
 }
 
-/// Parks a key. Its waiting messages, present and future, count as parked.
+/// Parks a message key. Its waiting messages, present and future, count as parked.
 pub(crate) fn park<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     if !tx.lane(id)?.parked {
         let lane = tx.lane(id)?;
@@ -398,7 +398,8 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<u64, St
     Ok(waiting)
 }
 
-/// The lowest position, at `from` or later, of a message that waits in this key's lane.
+/// The lowest position, at `from` or later, of a message that waits behind others of this message
+/// key.
 pub(crate) fn waiting_from(
     rows: &impl Read,
     id: LaneId,
@@ -422,7 +423,7 @@ pub(crate) fn missing_run_error(id: LaneId, position: u64) -> StoreError {
     ))
 }
 
-/// Adds a lease to a key's lane, and records the consumer as the key's holder.
+/// Adds a lease to a key's ordering state (lane), and records the consumer as the key's holder.
 pub(crate) fn add_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,

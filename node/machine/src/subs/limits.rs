@@ -17,7 +17,7 @@ const NS_PER_MS: u64 = 1_000_000;
 /// wait is shorter if half of the burst refills sooner.
 const REFILL_MS: u64 = 10;
 
-/// The limit that a tenant has reached.
+/// Which limit a tenant has reached: the rate limit or the concurrency limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reached {
     Rate { until_ms: u64 },
@@ -153,7 +153,8 @@ pub(crate) fn refill<S: Store>(
     Ok((id, tenant))
 }
 
-/// Adds a range of messages to its tenant's counters, or subtracts it.
+/// Adds a range of messages to its tenant's counters for rate and concurrency limits, or subtracts
+/// it.
 pub(super) fn update_tenant_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -202,8 +203,8 @@ pub(super) fn unthrottle_tenants<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), Sto
         if next == tenant.next {
             continue;
         }
-        // The old index row may belong to another tenant by now, if the `limit_per` header has
-        // changed.
+        // Delete the old index row only if it is still this tenant's. Another tenant may own it by
+        // now, if the header that names tenants (`limit_per`) has changed.
         let old = key::unthrottled(id, &tenant.next);
         if !tenant.next.is_empty() && row::get_u64(&tx.rows, &old)? == Some(number) {
             tx.rows.delete(&old)?;

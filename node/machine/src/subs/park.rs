@@ -11,8 +11,9 @@ use crate::store::{Store, StoreError};
 use crate::tables::{EventKind, LaneId, SubId};
 use crate::tx::Tx;
 
-/// Collects the consequences of requeuing: the lowest requeued position in each ordering scope,
-/// after which leases must be revoked, and the messages that were not requeued.
+/// Collects what happened to returned messages. Records the lowest requeued position in each
+/// ordering scope, because later leases there must be revoked, and the messages that were not
+/// requeued.
 #[derive(Debug, Default)]
 pub(crate) struct Behind {
     /// The lowest requeued position for each key hash. The hash 0 stands for the whole
@@ -28,7 +29,8 @@ impl Behind {
     }
 
     pub(super) fn record_not_requeued(&mut self, part: &Run, how: LeftHow) {
-        // A lease is never longer than a consumer's credit.
+        // The count fits in a `u32`, because a lease never has more messages than a consumer's
+        // credit.
         let count = part.count as u32;
         match self.left.last_mut() {
             Some(last)

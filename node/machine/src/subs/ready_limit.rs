@@ -20,14 +20,15 @@ use crate::tables::{Key, QueueId, SubId, Table, body_sizes, key};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// The maximum waiting consumers whose credit counts as capacity for a publish.
+/// The maximum number of consumers whose free credit is added up when checking whether a publish
+/// fits under the limit on ready messages.
 const CONSUMERS_COUNTED: usize = 64;
 /// The maximum runs (ranges of messages) that are searched for the oldest ready message of an
 /// ordered subscription.
 const RUNS_SEARCHED: usize = 1024;
 
-/// A queue's limits on ready messages and their bytes, if it has any and its overflow policy is
-/// `on_full`.
+/// A queue's limits on the number and size of ready messages. `None` if it has no such limits, or
+/// if its overflow policy differs from `on_full`.
 fn ready_limits(queue: &Queue, on_full: OnFull) -> Option<(u64, u64)> {
     let ready = queue
         .ready_limit
@@ -66,8 +67,9 @@ pub(crate) fn record_sizes<S: Store>(
     )
 }
 
-// For a queue without stored body sizes, `remove_sizes` and `body_bytes` charge no reads to the
-// work budget, because entries of earlier versions made no such reads.
+// Deletes the recorded body sizes of a chunk. For a queue that records none, this function and
+// `body_bytes` charge no reads to the work budget, because entries of earlier versions made no such
+// reads.
 
 pub(crate) fn remove_sizes<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -133,8 +135,8 @@ fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreErro
     Ok(free)
 }
 
-/// Refuses messages with bodies of these sizes, if the queue rejects when full and one of them
-/// would not fit.
+/// Refuses messages with bodies of these sizes, if one of them would exceed the limit on ready
+/// messages and the queue's overflow policy is to reject.
 pub(crate) fn check_capacity<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -185,7 +187,8 @@ pub(crate) fn check_capacity<S: Store>(
     .map_err(Stop::from)
 }
 
-/// After a publish of `published` messages, trims the subscriptions that have no waiting consumer.
+/// After a publish of `published` messages, drops those over the limit on ready messages, in each
+/// subscription that has no consumer with credit left.
 pub(crate) fn trim_after_publish<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -208,7 +211,8 @@ pub(crate) fn trim_after_publish<S: Store>(
     Ok(())
 }
 
-/// At the end of an entry: marks the subscriptions that are over their limit.
+/// At the end of a Raft entry: marks the subscriptions that are over their limit on ready messages,
+/// so that the next entry drops the excess.
 pub(crate) fn mark_over_limit<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     for id in tx.ready_limited_subs() {
         if find_excess(tx, id)?.is_some() && !is_handing_over(tx, id)? {
@@ -218,8 +222,8 @@ pub(crate) fn mark_over_limit<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreE
     Ok(())
 }
 
-/// Whether a single active consumer has given up its credit while another waits. The active one is
-/// about to detach, and the standby will take the messages that it has requeued.
+/// Whether the single active consumer is about to be replaced: it has given up its credit while a
+/// standby waits. The standby will take the messages that it has requeued.
 fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let sub = *tx.sub(id)?;
     let all = key::of_sub(
@@ -244,8 +248,8 @@ fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, Stor
     Ok(has_standby && tx.consumer(key::last_u64(&first)?)?.credit == 0)
 }
 
-/// At the start of an entry: drops messages from the subscriptions that were marked as over their
-/// limit, within the work budget.
+/// At the start of a Raft entry: drops messages from the subscriptions that were marked as over
+/// their limit on ready messages, within the work budget.
 pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_over_limit();
     let until = tx.rows.touched() + tx.budget_for(1).min(FORWARD_ROWS_MIN);
@@ -290,8 +294,8 @@ fn trim<S: Store>(
     Ok((dropped, true))
 }
 
-/// If the subscription is over its limit, returns the range of messages to drop from first, and the
-/// minimum number of messages to drop.
+/// If the subscription is over its limit on ready messages, returns the range to drop from first,
+/// and the minimum number of messages to drop.
 fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
     let Some((max_length, max_bytes)) = ready_limits(tx.queue(id.queue)?, OnFull::DropOldest)
     else {
@@ -308,15 +312,15 @@ fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u
     })
 }
 
-/// The range of ready messages that is next in line. It may lie at or after the cursor, where no
-/// row represents it.
+/// The range of ready messages that would be delivered next. It may consist of never-delivered
+/// messages from the cursor on, which have no stored row.
 fn next_ready_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreError> {
     let sub = *tx.sub(id)?;
     let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);
     if sub.returned + sub.queued > 0 {
         let mut from = 0;
-        // Rate and concurrency limits move ready runs out of the ready index, and some may stay out
-        // after the limits are removed. So search the runs themselves.
+        // Throttled messages are missing from the index of ready messages, even for a while after
+        // the rate and concurrency limits are removed. So search the stored ranges instead.
         for _ in 0..if sub.has_total_order() || sub.is_keyed() || sub.limits_revision > 0 {
             RUNS_SEARCHED
         } else {

@@ -20,7 +20,7 @@ use crate::tx::Tx;
 pub(crate) enum RetryTime {
     At(u64),
     Now,
-    /// Immediately, because their lease expired.
+    /// The messages are ready again immediately, because their lease expired.
     Expired,
 }
 
@@ -52,7 +52,8 @@ pub(crate) fn fail<S: Store>(
             RetryTime::Now | RetryTime::Expired => State::Ready,
         };
         let attempt = part.attempt.saturating_add(1);
-        // The consumer was alive when the message failed, so reset the count of deaths.
+        // The consumer was alive when the message failed, so reset the message's count of
+        // consecutive consumer deaths.
         return requeue_or_expire(
             tx,
             sub,
@@ -76,8 +77,8 @@ pub(crate) fn fail<S: Store>(
 }
 
 /// Requeues the messages of a consumer that died or was cut off, without counting an attempt. A
-/// message whose consumers keep dying is soon delivered in isolation, and is exhausted if they
-/// still die.
+/// message whose consumers keep dying is soon delivered in isolation, and is treated as out of
+/// attempts if they still die.
 pub(crate) fn handle_death<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -152,7 +153,8 @@ pub(crate) fn requeue_or_expire<S: Store>(
                     trace::record(tx, sub, &piece, EventKind::Parked, "")?;
                     status::notify_watchers(tx, sub, &piece)?;
                 }
-                // Blocked messages no longer expire; a user decides what happens to them.
+                // Messages that are parked in place (blocked) no longer expire; a user decides what
+                // happens to them.
                 let kept = piece.kept || state == State::Blocked;
                 requeue_part(tx, sub, Run { kept, ..piece }, state, behind)?;
             }
@@ -201,7 +203,8 @@ fn requeue_part<S: Store>(
     Ok(())
 }
 
-/// Completes leased messages. `part` has been removed from the rows and counters.
+/// Marks leased messages as done. `part` must already be removed from the subscription's rows and
+/// counters.
 pub(crate) fn complete_leased<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -212,7 +215,8 @@ pub(crate) fn complete_leased<S: Store>(
     complete(tx, sub, part, why)
 }
 
-/// Removes leased messages that are about to complete from their lanes, and advances those lanes.
+/// Removes finished leased messages from their keys' ordering state, and makes each key's next
+/// message deliverable.
 fn remove_from_lanes<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -229,8 +233,9 @@ fn remove_from_lanes<S: Store>(
     Ok(())
 }
 
-/// Revokes the leases that `consumer` holds after requeued messages. A revoked lease counts no
-/// attempt, unless `expiring` is set and that lease has expired too.
+/// Preserves the delivery order after a requeue, by revoking the leases that `consumer` holds on
+/// later messages. A revoked lease counts no attempt, unless `expiring` is set and that lease has
+/// expired too.
 pub(crate) fn revoke_behind<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -273,8 +278,8 @@ fn leases_after<S: Store>(
     Ok(found)
 }
 
-/// Revokes a range of leases. If `over` is set, the lease has expired, which counts as a failure.
-/// The caller handles later leases.
+/// Revokes the leases on a range of messages. If `over` is set, they have expired, which counts as
+/// a failure. The caller handles the leases on later messages.
 fn revoke<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -320,8 +325,8 @@ fn handle_expired<S: Store>(
     match tx.find_consumer(consumer)?.map(|row| row.away()) {
         Some(Away::No) => fail(tx, sub, taken, EXPIRED, behind),
         Some(Away::Lost) => handle_death(tx, sub, taken, behind),
-        // Count neither an attempt nor a death. Either it is unknown whether the consumer is alive,
-        // or its session has ended and this lease was not released yet.
+        // Count neither a failed attempt nor a consumer death. Either it is unknown whether the
+        // consumer is alive, or its session has ended and this lease was not released yet.
         Some(Away::Unheard) | None => requeue_or_expire(tx, sub, taken, State::Ready, behind),
     }
 }

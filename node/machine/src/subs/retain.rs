@@ -17,14 +17,14 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// How many superseded messages are subtracted from their chunks' counts at once, after a large
-/// publish or when the work budget is spent. Each may be in a different chunk, so ticks handle the
-/// rest.
+/// Each chunk counts its messages that are the latest of their key. After a large publish, or when
+/// the work budget is spent, at most this many superseded messages are subtracted at once. Each may
+/// be in a different chunk, so ticks handle the rest.
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 
-/// Whether retention keeps a chunk, as far as the limits have been enforced. Reads nothing for a
-/// queue without limits.
+/// Whether retention still keeps a chunk, judging by how far its limits have been enforced so far.
+/// Reads nothing for a queue without retention limits.
 pub(crate) fn retains_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -38,9 +38,9 @@ pub(crate) fn retains_chunk<S: Store>(
     Ok(!retain.latest_per_key || tx.rows.get(&key::latest_in(queue, chunk.first))?.is_some())
 }
 
-/// Whether a chunk is outside the size or count limit, or outside the age limit at `time_ms`. If
-/// its [log metadata](size::chunk_info_if_measured) is given, the chunk must be the oldest retained
-/// one.
+/// Whether a chunk is outside the retention limit on size or count, or outside the age limit at
+/// `time_ms`. If its [log metadata](size::chunk_info_if_measured) is given, the chunk must be the
+/// oldest retained one.
 pub(crate) fn is_outside_limits(
     queue: &Queue,
     chunk: &Chunk,
@@ -81,7 +81,8 @@ pub(crate) fn index_latest<S: Store>(
 ) -> Result<Vec<u64>, StoreError> {
     let mut superseded = Vec::new();
     let mut latest = 0;
-    // The change in each older chunk's count of latest messages, keyed by its first position.
+    // For each older chunk, by first position: the change in how many of its messages are the
+    // latest of their key.
     let mut former: BTreeMap<u64, i32> = BTreeMap::new();
     let defers = tx.version >= JOINS && (tx.is_full() || chunk.count() > LARGE_CHUNK);
     let mut deferred = Vec::new();
@@ -127,13 +128,15 @@ pub(crate) fn index_latest<S: Store>(
     Ok(superseded)
 }
 
-/// The positions in the value of a [`key::garbage_superseded`].
+/// Decodes the positions of superseded messages from the value of a [`key::garbage_superseded`]
+/// row.
 pub(crate) fn decode_positions(list: &[u8]) -> impl Iterator<Item = u64> {
     list.as_chunks().0.iter().copied().map(u64::from_be_bytes)
 }
 
-/// Subtracts the superseded messages that [`index_latest`] deferred from their chunks' counts of
-/// latest messages. Returns the positions of those that are still stored.
+/// Does work that [`index_latest`] deferred: subtracts superseded messages from each chunk's count
+/// of messages that are the latest of their key. Returns the positions of those that are still
+/// stored.
 pub(crate) fn uncount_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -214,7 +217,8 @@ pub(crate) fn is_superseded(
     Ok(row::get_u64(rows, &key::latest(queue, hash))? != Some(position))
 }
 
-/// The messages `from..to` of a chunk that are superseded.
+/// Finds the messages in `from..to` of a chunk that a newer message with the same key has
+/// superseded.
 pub(crate) fn superseded(
     rows: &impl Read,
     queue: QueueId,

@@ -25,7 +25,7 @@ pub(crate) struct Run {
     pub(crate) attempt: u32,
     pub(crate) state: State,
     pub(crate) priority: u8,
-    /// The messages are or were parked, and so no longer expire.
+    /// Whether the messages are exempt from expiry, because they are or were parked.
     pub(crate) kept: bool,
     /// Some of the messages may have recorded failures.
     pub(crate) noted: bool,
@@ -68,7 +68,7 @@ impl Run {
         self.first.saturating_add(self.count)
     }
 
-    /// A run of messages that have never been delivered.
+    /// Creates a range of messages that have never been delivered.
     pub(crate) fn fresh(first: u64, count: u64, state: State) -> Run {
         Run {
             first,
@@ -90,8 +90,8 @@ impl Run {
         self.deaths >= DEATHS_IN_COMPANY
     }
 
-    /// Whether the runs differ only in their positions, and so can be merged. Leased runs are never
-    /// merged, because their tokens would have to be consecutive.
+    /// Whether two ranges of messages differ only in their positions, and so can be merged. Leased
+    /// ranges are never merged, because their tokens would have to be consecutive.
     pub(crate) fn can_merge_with(&self, other: &Run) -> bool {
         !matches!(self.state, State::Leased { .. })
             && Run {
@@ -105,7 +105,7 @@ impl Run {
             }
     }
 
-    /// The part `from..to`, which must lie within the run.
+    /// Returns the messages `from..to`, which must lie within this range, as a range of their own.
     pub(crate) fn part(&self, from: u64, to: u64) -> Run {
         let mut part = Run {
             first: from,
@@ -132,7 +132,8 @@ impl Run {
             namespace: sub.queue.namespace,
             queue: sub.queue.queue,
             first_position: self.first,
-            // A lease is never longer than a consumer's credit.
+            // The count fits in a `u32`, because a lease never has more messages than a consumer's
+            // credit.
             count: u32::try_from(self.count).unwrap_or(u32::MAX),
             first_token,
             attempt: self.attempt,
@@ -411,8 +412,8 @@ pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
     Ok(())
 }
 
-/// Removes a range of leases and its index rows under the id that the subscription had before a
-/// seek or purge. Its deadline row may already be gone.
+/// Deletes a range of leases, and its index rows, left under the id that the subscription had
+/// before a seek or purge. The leases' timer may already be gone.
 pub(crate) fn erase_abandoned<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -539,7 +540,8 @@ pub(crate) fn take<S: Store>(
     Ok(Run { tenant: 0, ..part })
 }
 
-/// Like [`take`], but leaves the counters unchanged.
+/// Removes the messages `from..to` from their stored range like [`take`], but leaves the counters
+/// unchanged.
 pub(crate) fn remove_range<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -25,11 +25,12 @@ use crate::tx::Tx;
 use crate::versions::{BATCHED, OUTBOXES};
 use crate::work::Kind;
 
-/// The rows charged to the work budget for a new key's state (lane), in addition to its lookup.
-/// That state is written only at the end of the entry.
+/// The cost, in rows of the work budget, of creating the ordering state for a new message key. It
+/// is charged in advance, in addition to the lookup, because that state is written only at the end
+/// of the Raft entry.
 const LANE_ROWS: u64 = 3;
 
-/// How a scan classifies a message.
+/// What a subscription decides about a message when it first examines it.
 enum Classification {
     Ready(u8),
     Delayed(u64, u8),
@@ -37,7 +38,8 @@ enum Classification {
     NotTaken,
 }
 
-/// Scans a newly published chunk for every subscription of the queue.
+/// Lets every subscription of the queue classify a newly published chunk's messages as ready,
+/// delayed or filtered out.
 pub(crate) fn scan_new_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -58,7 +60,8 @@ pub(crate) fn scan_new_chunk<S: Store>(
             sub.unseen_from = chunk.first;
         }
         if sub.unseen_from != 0 {
-            // The scan will reach these messages later. Until then they count towards no backlog.
+            // The subscription is still scanning older messages, and will reach these later. Count
+            // their bytes as done until then, so that they are not part of its backlog.
             sub.bytes_done += chunk.bytes(chunk.first, chunk.end());
         } else if needs_scan(sub, chunk, true) {
             scan_within_budget(tx, id, chunk, body)?;
@@ -67,8 +70,8 @@ pub(crate) fn scan_new_chunk<S: Store>(
     Ok(())
 }
 
-/// Scans a new chunk within the work budget. Ticks scan the rest, as they do for a new
-/// subscription.
+/// Classifies a new chunk's messages for a subscription, within the work budget. Later ticks scan
+/// the rest, as they do for a new subscription.
 fn scan_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -102,8 +105,8 @@ fn needs_scan(sub: &Sub, chunk: &Chunk, new: bool) -> bool {
     sub.filtered || chunk.has(DELAYED | of_order | if new { 0 } else { EXPIRES })
 }
 
-/// Scans the messages `from..to` of a chunk, skipping the `superseded` ones. All earlier messages
-/// must have been scanned.
+/// Classifies the messages `from..to` of a chunk as ready, delayed or filtered out, skipping the
+/// `superseded` ones. All earlier messages must have been scanned.
 fn scan_range<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -128,14 +131,16 @@ fn scan_range<S: Store>(
     }
     let classify = |position| -> Result<Classification, StoreError> {
         if let Some(filter) = &filter {
-            // Filters do not look at a message's body, so a shared one is not read.
+            // Filters do not look at a message's body, so do not load a body that is stored
+            // separately for several queues.
             let encoded = if chunk.is_linked(body.stored()) {
                 body.stored().clone()
             } else {
                 chunk.head(body, position)?
             };
             let message = Message::decode(encoded);
-            // Admission rejects undecodable messages, so the filter need not handle them.
+            // Undecodable messages are rejected when they are published, so the filter need not
+            // handle them.
             if message.is_ok_and(|message| !takes(filter, &message)) {
                 return Ok(Classification::NotTaken);
             }
@@ -154,8 +159,8 @@ fn scan_range<S: Store>(
             _ => Classification::Ready(priority),
         })
     };
-    // Write the rows of all unfinished messages before completing any other; otherwise the chunk
-    // would look unneeded.
+    // Store the state of all unfinished messages before marking any other as done; otherwise their
+    // chunk would look unneeded and be deleted.
     let mut gone = Vec::new();
     let mut next: Option<Run> = None;
     for position in from..to {
@@ -218,8 +223,8 @@ pub(crate) fn move_tail_to_run<S: Store>(
     runs::place(tx, id, Run::fresh(first, to - first, State::Ready))
 }
 
-/// Makes messages ready, adding them to their lanes in order `key`. They must not be in any row or
-/// counter.
+/// Stores messages as ready. In order `key`, also adds each to its key's ordering state. They must
+/// not be in any of the subscription's rows or counters yet.
 pub(crate) fn make_ready<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -258,9 +263,9 @@ pub(crate) fn make_ready<S: Store>(
     place(tx, from, run.end())
 }
 
-/// Continues the scans of subscriptions that are behind, within the work budget. At least one scan
-/// advances. The subscriptions take turns, because one with a long backlog would otherwise stall
-/// deliveries for all after it.
+/// Continues scanning for the subscriptions that have unscanned messages, within the work budget.
+/// At least one scan advances. The subscriptions take turns, because one with a long backlog would
+/// otherwise stall deliveries for all after it.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_pending_scans();
     let turn = key::scan_turn();
@@ -290,7 +295,8 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
     tx.touch(id);
     let first = tx.sub(id)?.unseen_from;
     let mut from = first;
-    // Entries before version 6 have no log queues, and must not be charged for this read yet.
+    // Read the queue's row only since version 6. Earlier entries have no log queues, and must not
+    // be charged for this read when they are replayed.
     let stable = if tx.version >= OUTBOXES {
         tx.queue(id.queue)?.stable_end()
     } else {
@@ -320,7 +326,8 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
     Ok((first, from))
 }
 
-/// Scans an older chunk from the position `from`, within the work budget. Returns where it stopped.
+/// Classifies the messages of an already stored chunk for a subscription that is catching up, from
+/// the position `from` on and within the work budget. Returns where it stopped.
 fn scan_old_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

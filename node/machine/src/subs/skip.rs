@@ -6,8 +6,9 @@ use crate::tables::row::Skipped;
 use crate::tables::{QueueId, SubId};
 use crate::tx::Tx;
 
-/// Skips the lost positions in the queue and its subscriptions; call before storing a message. A
-/// subscription whose scan is behind skips them when it gets there.
+/// Skips the positions that may have been issued before a data loss, in the queue and its
+/// subscriptions. Call before storing a message. A subscription that is still scanning older
+/// messages skips them when it gets there.
 pub(crate) fn skip_lost<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let from = tx.queue(queue)?.next_position;
     let to = tx.next_position(queue)?;

@@ -17,8 +17,8 @@ pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), Store
         },
     );
     let mut from = all.clone();
-    // Also put the second-oldest on standby: it was the active one if an older, passive session has
-    // just changed its role.
+    // Also put the second-oldest consumer on standby: it was the active one if an older, passive
+    // consumer has just changed its role.
     for standby in [false, true].into_iter().take(if sub.single_active {
         sub.active() as usize
     } else {

@@ -22,7 +22,8 @@ use crate::tx::Tx;
 /// The approximate size of a status row and its timer, without the value.
 pub(crate) const OVERHEAD_BYTES: u64 = 80;
 
-/// Sets how long a subscription keeps statuses. Zero also discards the existing statuses.
+/// Sets how long a subscription keeps the statuses of finished messages. Zero also discards the
+/// existing statuses.
 pub(crate) fn set_retention<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -87,8 +88,8 @@ pub(crate) fn tracked_messages<S: Store>(
     Ok(found)
 }
 
-/// Records the outcome of the messages in `run` as their statuses. Their failures must still be
-/// stored.
+/// Stores the outcome of the finished messages in `run`, for status lookups by id. Call before
+/// their failure reasons are deleted.
 pub(super) fn finish<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -162,8 +163,8 @@ pub(crate) fn set_result<S: Store>(
     )?)
 }
 
-/// Records that an event's timer message was cancelled and replaced by a relayed message, by
-/// storing the relay number in the timer's status, if that is kept.
+/// Records that the delayed message for an event's timeout was replaced by a message relayed to
+/// another partition. Stores the relay number in the delayed message's status, if that is kept.
 pub(crate) fn set_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -184,7 +185,7 @@ pub(crate) fn set_relayed<S: Store>(
     }
 }
 
-/// Replaces the progress of a leased message.
+/// Stores the progress that a consumer reports for a leased message, replacing any earlier report.
 pub(crate) fn set_progress<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -237,7 +238,7 @@ fn put<S: Store>(tx: &mut Tx<'_, S>, place: &Key, status: &Status) -> Result<(),
     tx.rows.insert(place, value)
 }
 
-/// Deletes a status and its timer, if it exists.
+/// Deletes a finished message's status and its expiry timer, if the status exists.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), StoreError> {
     let Some(value) = tx.rows.get(place)? else {
         return Ok(());
@@ -249,8 +250,8 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.remove(place, &value)
 }
 
-/// Adds a status to the byte counts, or subtracts it. The statuses of a deleted queue are no longer
-/// counted.
+/// Adds the size of a message's status to the byte counters, or subtracts it. The statuses of a
+/// deleted queue are no longer counted.
 fn update_byte_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,

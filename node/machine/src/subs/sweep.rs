@@ -16,11 +16,12 @@ use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// How many messages a sweep looks up in the key index at a time.
+/// How many messages a retention sweep looks up at a time in the index of the latest message per
+/// key.
 const LOOKUP_MESSAGES: u64 = 128;
 
-/// Enforces retention after a publish that superseded these positions. The age limit is left to
-/// ticks.
+/// Enforces retention after a publish, whose messages superseded those at the given positions. The
+/// age limit is left to ticks.
 pub(crate) fn after_publish<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -42,8 +43,9 @@ pub(crate) fn after_publish<S: Store>(
     Ok(())
 }
 
-/// Drops superseded messages, unless `until_done` is set, and deletes the chunks left without a
-/// latest message. Returns the position at which the work budget ran out, if it did.
+/// Drops messages that a newer one of their key has superseded, unless the retention setting
+/// `until_done` is set. Deletes the chunks that have only such messages. Returns the position at
+/// which the work budget ran out, if it did.
 fn evict_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -53,8 +55,8 @@ fn evict_superseded<S: Store>(
     if !tx.queue(queue)?.settings.retain.until_done
         && let Some(left) = drop_superseded(tx, queue, superseded, until)?
     {
-        // Resume at the first position: the chunks of the messages dropped so far still have to be
-        // deleted.
+        // Resume at the first superseded position, not the current one: the chunks of the messages
+        // dropped so far still have to be deleted.
         return Ok(Some(if tx.version >= JOINS {
             superseded[0]
         } else {
@@ -97,8 +99,9 @@ fn schedule_sweep<S: Store>(
     }
 }
 
-/// Evicts a chunk that has no latest message of any key. With `until_done`, it stays until it is
-/// finished. Returns the position at which the work budget ran out, if it did.
+/// Evicts a chunk all of whose messages are superseded by newer ones of their keys. With the
+/// retention setting `until_done`, it stays until every subscription has finished it. Returns the
+/// position at which the work budget ran out, if it did.
 fn evict_superseded_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -165,8 +168,8 @@ fn is_chunk_outside_limits<S: Store>(
     ))
 }
 
-/// Evicts a chunk that is outside the limits, or as much of it as the work budget allows. Returns
-/// where it stopped.
+/// Evicts a chunk that is outside the retention limits, or as much of it as the work budget allows.
+/// Returns where it stopped.
 fn evict_part<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -178,8 +181,8 @@ fn evict_part<S: Store>(
             .saturating_add(tx.queue_message_budget(queue)?)
             .min(chunk.end());
         if to < chunk.end() {
-            // The retention start advances past the chunk only once all of its messages are
-            // dropped.
+            // Drop only these messages for now. The start of the retained range advances past the
+            // chunk once all of its messages are dropped.
             drop_everywhere(tx, queue, from, to)?;
             return Ok(to);
         }
@@ -221,7 +224,7 @@ fn first_unfinished<S: Store>(
 }
 
 /// Enforces retention after compaction has split a chunk. The first parts may be outside the
-/// limits, even though the whole chunk was not.
+/// retention limits, even though the whole chunk was not.
 pub(crate) fn after_split<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -257,8 +260,8 @@ pub(crate) fn apply_settings<S: Store>(
     }
 }
 
-/// Evicts what is outside the limits in the chunks from `at` on, and advances `at`. Returns true if
-/// nothing is left.
+/// Evicts what is outside the retention limits in the chunks from `at` on, and advances `at`.
+/// Returns true if nothing is left.
 pub(crate) fn sweep<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -309,8 +312,8 @@ pub(crate) fn sweep<S: Store>(
     Ok(false)
 }
 
-/// Evicts the oldest chunks that are outside the limits at `time_ms`. Returns false if more may
-/// remain.
+/// Evicts the oldest chunks that are outside the retention limits at `time_ms`. Returns false if
+/// more may remain.
 fn evict_oldest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -332,7 +335,8 @@ fn evict_oldest<S: Store>(
     Ok(false)
 }
 
-/// Evicts a chunk that is outside the limits. Returns false if the work budget ran out first.
+/// Evicts a chunk that is outside the retention limits. Returns false if the work budget ran out
+/// first.
 fn evict_whole<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -385,20 +389,20 @@ fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Sto
     Ok(())
 }
 
-/// Deletes a chunk that is outside the limits, unless `until_done` is set and it has unfinished
-/// messages.
+/// Deletes a chunk that is outside the retention limits, unless `until_done` is set and it has
+/// unfinished messages.
 fn evict<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
     if !tx.queue(queue)?.settings.retain.until_done {
         drop_everywhere(tx, queue, chunk.first, chunk.end())?;
     } else if !chunks::is_deletable(tx, queue, chunk)? {
         return Ok(());
     }
-    // A subscription that has not scanned the chunk yet will skip the gap.
+    // Delete the chunk even if a subscription has not scanned it yet: that scan will skip the gap.
     chunks::delete_once_indexed(tx, queue, chunk)
 }
 
-/// Drops the superseded messages at these ascending positions until the entry has touched `until`
-/// rows. Returns the first position that is left.
+/// Drops the superseded messages at these ascending positions until the Raft entry has touched
+/// `until` rows, its work budget. Returns the first position that is left.
 fn drop_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -424,7 +428,8 @@ fn drop_superseded<S: Store>(
     Ok(None)
 }
 
-/// Drops the scanned messages in `from..to` in every subscription, whatever their state.
+/// Drops the messages `from..to` from every subscription that has scanned them, whatever their
+/// state.
 fn drop_everywhere<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -441,7 +446,7 @@ fn drop_everywhere<S: Store>(
     Ok(())
 }
 
-/// Drops the scanned messages in `from..to` in one subscription.
+/// Drops the messages `from..to` from one subscription, as far as it has scanned them.
 fn drop_stretch<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -22,7 +22,8 @@ use crate::tables::{SubId, Table, key};
 use crate::tx::Tx;
 use crate::work::{WHOLE_SUBSCRIPTION, number_of_tenant};
 
-/// Leases messages within the subscription's limits. Returns whether the work budget ran out.
+/// Leases messages within the subscription's rate and concurrency limits. Returns whether the work
+/// budget ran out.
 pub(super) fn assign_within_limits<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -103,8 +104,8 @@ pub(super) fn unthrottle_all<S: Store>(
     Ok(tx.sub(id)?.is_rethrottling)
 }
 
-/// The first range of ready messages that is not known to be over a limit. It may lie at or after
-/// the cursor, where no row represents it.
+/// The first range of ready messages that is not known to be over a rate or concurrency limit. It
+/// may consist of never-delivered messages from the cursor on, which have no stored row.
 pub(crate) fn next_ready_run(
     rows: &impl Read,
     id: SubId,
@@ -140,7 +141,8 @@ fn load_run(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> 
         .ok_or_else(|| StoreError(format!("missing record for the ready messages at {first}")))
 }
 
-/// Removes and returns the messages below `end` from a run that [`next_ready_run`] returned.
+/// Removes and returns the messages below the position `end` from a range of ready messages that
+/// [`next_ready_run`] returned.
 fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<Run, StoreError> {
     if run.first < tx.sub(id)?.cursor {
         return runs::take(tx, id, run, run.first, end);

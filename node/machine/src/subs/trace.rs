@@ -24,8 +24,8 @@ fn is_enabled<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stor
         .is_some_and(|queue| queue.settings.trace_bytes > 0))
 }
 
-/// Records a trace event for the messages in `run`, which must have their state from before the
-/// event.
+/// Records a trace event for the range of messages `run`, which must still have its state from
+/// before the event.
 pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -124,7 +124,8 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         if !part.is_empty() {
             put(tx, queue, part)?;
         }
-        // The budget may not cover every queue; ticks trim the rest.
+        // The work budget may not suffice to trim every queue's trace to its size limit, so leave
+        // the rest to ticks.
         if !trim(tx, queue, until)? {
             tx.rows.put(&key::garbage_trace(queue), Bytes::new())?;
         }

@@ -1,5 +1,5 @@
-//! The rows of [`Table::BodySizes`]. They hold running totals, so computing the size of any range
-//! reads at most two rows.
+//! Reads and encodes the rows of [`Table::BodySizes`], which record the sizes of message bodies.
+//! They hold running totals, so computing the size of any range reads at most two rows.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 

@@ -27,7 +27,7 @@ const END_BYTES: usize = 4;
 const TIME_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
 /// Messages below this size are copied for callers that keep them, because a slice would pin the
-/// whole log entry of up to 17 MiB.
+/// whole Raft entry of up to 17 MiB.
 const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 
 /// Flag: all messages expire at the same time, which is stored once.
@@ -53,8 +53,8 @@ pub(crate) struct Columns {
     pub(crate) expires_ms: Vec<u64>,
     pub(crate) priorities: Vec<u8>,
     pub(crate) ids: Vec<u128>,
-    /// The expiry time shared by all messages, or 0 if there is none. If it is set, `expires_ms` is
-    /// empty.
+    /// The expiry time shared by all messages, or 0 if there is none. If it is set, the per-message
+    /// `expires_ms` is empty.
     pub(crate) all_expire_ms: u64,
     pub(crate) key_hashes: Vec<u128>,
     pub(crate) forwarded: bool,
@@ -62,7 +62,8 @@ pub(crate) struct Columns {
     pub(crate) saved_before: u64,
 }
 
-/// The optional per-message arrays in row order, each with its flag and its width in bytes.
+/// The optional per-message arrays of a chunk row, in stored order, each with its flag and its
+/// width in bytes.
 const COLUMNS: [(u32, usize); 6] = [
     (KEYED, TIME_BYTES),
     (DELAYED, TIME_BYTES),
@@ -72,7 +73,7 @@ const COLUMNS: [(u32, usize); 6] = [
     (KEY_HASHES as u32, HASH_BYTES),
 ];
 
-/// A chunk row. Fields are read from the encoded row on demand.
+/// The metadata row of a chunk (one stored batch of messages). Fields are decoded on demand.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
     /// Position of the first message.
@@ -82,7 +83,7 @@ pub(crate) struct Chunk {
     row: Bytes,
 }
 
-/// The bytes per message of the optional arrays that `flags` selects.
+/// The bytes that each message takes in a chunk row's optional arrays, given the row's `flags`.
 fn columns_width(flags: u8) -> usize {
     COLUMNS
         .iter()
@@ -91,8 +92,8 @@ fn columns_width(flags: u8) -> usize {
         .sum()
 }
 
-/// The length of the row's header, which precedes the end offsets. `None` if the row is too short
-/// to tell.
+/// The length of a chunk row's header, which precedes the messages' end offsets. `None` if the row
+/// is too short to tell.
 fn head_bytes(row: &[u8]) -> Option<usize> {
     let bits = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?);
     let optional = [
@@ -119,8 +120,9 @@ fn saved_offset(flags: u8) -> usize {
 }
 
 impl Chunk {
-    /// Encodes the row for messages with these lengths, whose sum must be the plain size of `body`
-    /// and fit in 32 bits. `bytes_before` is the encoded size of all earlier messages of the queue.
+    /// Encodes a chunk's metadata row for messages with these lengths, whose sum must be the plain
+    /// size of `body` and fit in 32 bits. `bytes_before` is the encoded size of all earlier
+    /// messages of the queue.
     pub(crate) fn encode(
         published_at_ms: u64,
         bytes_before: u64,
@@ -209,8 +211,8 @@ impl Chunk {
         (u32::from(self.row[0]) | same) & attributes != 0
     }
 
-    /// Whether the chunk has a single message whose body is shared, and so is omitted from the body
-    /// row.
+    /// Whether the chunk has a single message whose body is shared with other queues, and so is
+    /// omitted from the body row.
     pub(crate) fn is_linked(&self, body: &[u8]) -> bool {
         self.count == 1 && self.compressed_bytes().is_none() && body.len() < self.offset(self.end())
     }
@@ -241,8 +243,8 @@ impl Chunk {
         self.u64_at(BYTES_BEFORE_AT) & !(SAVED | COMPRESSED)
     }
 
-    /// The bytes that compression saved out of [`Chunk::bytes_up_to`]. A chunk's saving is split
-    /// among its messages by size.
+    /// How many bytes compression saved on all the queue's messages before `position`; compare
+    /// [`Chunk::bytes_up_to`]. A chunk's saving is split among its messages by size.
     pub(crate) fn saved_up_to(&self, position: u64) -> u64 {
         let has_saved = self.u64_at(BYTES_BEFORE_AT) & SAVED != 0;
         let size = self.bytes(self.first, self.end());
@@ -300,7 +302,7 @@ impl Chunk {
         self.column(KEYED, position).map_or(0, |at| self.u64_at(at))
     }
 
-    /// When a message is due.
+    /// When a delayed message becomes deliverable.
     pub(crate) fn due_ms(&self, position: u64) -> u64 {
         self.column(DELAYED, position)
             .map_or_else(|| self.published_at_ms(), |at| self.u64_at(at))
@@ -352,13 +354,13 @@ impl Chunk {
             .map(|at| self.hash_at(at))
     }
 
-    /// Whether the row has a [`Self::key_hash`] for each message.
+    /// Whether the chunk stores a 128-bit [`Self::key_hash`] for each message.
     pub(crate) fn has_key_hashes(&self) -> bool {
         self.row[0] & KEY_HASHES != 0
     }
 
-    /// A copy of the row with new due and expiry times for one message. Only arrays that the row
-    /// has are changed.
+    /// Returns a copy of the chunk's row with new due and expiry times for one message. A time is
+    /// changed only if the row already has a per-message array for it.
     pub(crate) fn with_times(&self, position: u64, due_ms: u64, expires_ms: u64) -> Bytes {
         let mut row = BytesMut::from(&self.row[..]);
         for (flag, time) in [(DELAYED, due_ms), (EXPIRES, expires_ms)] {
@@ -442,8 +444,8 @@ impl Chunk {
     }
 }
 
-/// Copies a short slice of a plain body, so that it does not pin the entry. Decompressed bytes
-/// already have their own buffer.
+/// Copies a short slice of an uncompressed body, so that it does not keep the whole Raft entry in
+/// memory. Decompressed bytes already have their own buffer.
 fn copy_if_short(body: &Body, bytes: Bytes) -> Bytes {
     if bytes.len() < COPY_BELOW_BYTES && !body.is_compressed() {
         Bytes::copy_from_slice(&bytes)
@@ -502,8 +504,8 @@ pub(crate) fn bytes_of(
     Ok(last.bytes_up_to(to).saturating_sub(first.bytes_up_to(from)))
 }
 
-/// The number of messages, starting at `first`, that are needed to add up to `bytes`: at least one,
-/// and at most `count`.
+/// The number of messages, starting at `first`, whose encoded sizes add up to `bytes` or more.
+/// Returns at least 1, and at most `count`.
 pub(crate) fn count_to_reach_bytes(
     rows: &impl Read,
     queue: QueueId,

@@ -8,15 +8,15 @@ use crate::command::Away;
 
 use super::key::{QueueId, SubId};
 
-/// See [`super::Table::Consumer`].
+/// The stored state of a consumer session. See [`super::Table::Consumer`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Consumer {
     #[prost(uint32, tag = "1")]
     pub namespace: u32,
     #[prost(uint64, tag = "2")]
     pub queue: u64,
-    /// The subscription id under which the consumer holds its leases. After the subscription gets a
-    /// new id, this is the old id until the consumer is moved.
+    /// The subscription id under which the consumer holds its leases. After a seek or purge gives
+    /// the subscription a new id, this is the old id until the consumer is migrated.
     #[prost(uint32, tag = "3")]
     pub sub: u32,
     #[prost(bytes = "bytes", tag = "4")]
@@ -25,29 +25,31 @@ pub(crate) struct Consumer {
     pub generation: u64,
     #[prost(uint32, tag = "6")]
     pub credit: u32,
-    /// The number of messages it holds. This may exceed the credit after the credit was lowered.
+    /// The number of messages leased to the consumer. This may exceed its credit after the credit
+    /// was lowered.
     #[prost(uint64, tag = "7")]
     pub outstanding: u64,
     #[prost(uint64, tag = "8")]
     pub session_timeout_ms: u64,
     #[prost(string, tag = "9")]
     pub label: String,
-    /// Its subscription's permanent id; see [`Sub::seat`](super::row::Sub::seat).
+    /// The permanent id of the consumer's subscription, which survives seeks and purges; see
+    /// [`Sub::seat`](super::row::Sub::seat).
     #[prost(uint32, tag = "10")]
     pub seat: u32,
-    /// Deliveries pause while it holds this many bytes.
+    /// The consumer's credit in bytes: deliveries pause while it holds this many.
     #[prost(uint64, tag = "11")]
     pub credit_bytes: u64,
-    /// Bytes of the messages that it holds.
+    /// The size of the messages leased to the consumer.
     #[prost(uint64, tag = "12")]
     pub outstanding_bytes: u64,
     /// Whether the consumer holds a suspected poison message. It gets no other messages meanwhile.
     #[prost(bool, tag = "13")]
     pub alone: bool,
-    /// Whether and how the consumer was disconnected; an `Away`.
+    /// Whether and how the consumer was disconnected, as a value of the enum `Away`.
     #[prost(enumeration = "Away", tag = "14")]
     pub away: i32,
-    /// The consumer's role. Since version 5.
+    /// The consumer's `Role`, such as passive or exclusive. Since version 5.
     #[prost(enumeration = "crate::command::Role", tag = "15")]
     pub role: i32,
     #[prost(sint32, tag = "16")]
@@ -60,7 +62,8 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// Its subscription, identified by the permanent id, which survives seeks and purges.
+    /// The consumer's subscription, identified by its permanent id, which survives seeks and
+    /// purges.
     pub(crate) fn seat_id(&self) -> SubId {
         SubId {
             sub: self.seat,
@@ -78,7 +81,7 @@ impl Consumer {
         }
     }
 
-    /// Its remaining credit in messages; 0 if it may not get any now.
+    /// How many more messages the consumer may be given; 0 if it may not get any now.
     pub(crate) fn free_credit(&self) -> u64 {
         let credit = u64::from(self.credit);
         match planted(Bug::CreditIgnored) {
@@ -88,7 +91,7 @@ impl Consumer {
         }
     }
 
-    /// Its remaining credit in bytes. The last message may exceed it.
+    /// How many more bytes the consumer may be given. The last delivered message may exceed this.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.credit_bytes.saturating_sub(self.outstanding_bytes)
     }

@@ -1,6 +1,6 @@
 //! Row types for what consumers have reported about a message: its failures and its progress.
 
-/// See [`super::Table::Failures`].
+/// A message's recent failures and reported progress. See [`super::Table::Failures`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Failures {
     /// The most recent failures, oldest first.
@@ -8,7 +8,8 @@ pub(crate) struct Failures {
     pub failures: Vec<Failure>,
     #[prost(bytes = "bytes", tag = "2")]
     pub progress: bytes::Bytes,
-    /// The bytes that this row adds to its namespace's `failure_bytes`; 0 before version 7.
+    /// The bytes that this row counts against the byte quota, through its namespace's
+    /// `failure_bytes`. 0 if it was written before version 7.
     #[prost(uint64, tag = "3")]
     pub counted_bytes: u64,
 }
@@ -16,10 +17,10 @@ pub(crate) struct Failures {
 /// One failed attempt to process a message.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Failure {
-    /// When, by replicated time.
+    /// When the attempt failed, in replicated time.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
-    /// Which attempt it was.
+    /// The number of the delivery attempt that failed.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// The reason that the consumer gave.

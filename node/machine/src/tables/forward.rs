@@ -4,6 +4,7 @@ use super::QueueId;
 use super::user::Owner;
 use crate::command::{Forward, ForwardOn};
 
+/// A subscription's forward rules, which copy failed, expired or dropped messages to other queues.
 /// See [`super::Table::Forward`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Forwarding {
@@ -37,8 +38,8 @@ pub(crate) struct Unsent {
     /// The length of each message, in bytes.
     #[prost(uint32, repeated, tag = "6")]
     pub lengths: Vec<u32>,
-    /// The first position of the originals' chunk, which locates the body row. The chunk row itself
-    /// may already be deleted.
+    /// The first position of the chunk that stored the original messages. It locates the body row,
+    /// even if the chunk row itself is already deleted.
     #[prost(uint64, tag = "7")]
     pub chunk: u64,
     /// The offset of the first message in the body row.
@@ -58,20 +59,22 @@ pub(crate) struct Unsent {
     /// The name of the queue that gets the copies.
     #[prost(string, tag = "14")]
     pub to: String,
-    /// The owner of the forward rule.
+    /// The user who set the forward rule, and whose permissions apply to the copies.
     #[prost(message, optional, tag = "15")]
     pub owner: Option<Owner>,
-    /// Whether the originals were themselves forwarded, instead of published by a client.
+    /// Whether the original messages were themselves forwarded copies, instead of published by a
+    /// client.
     #[prost(bool, tag = "16")]
     pub were_forwarded: bool,
-    /// If set, the copies go to this exchange instead of a queue.
+    /// If set, the dead letters go to this exchange instead of a queue.
     #[prost(message, optional, tag = "17")]
     pub dead_letter: Option<crate::command::DeadLetter>,
-    /// The name of the queue that refused these messages of a fan-out at the first attempt, and is
+    /// For a fan-out: the name of a queue that refused these messages at the first attempt, and is
     /// now their only target.
     #[prost(string, tag = "18")]
     pub only: String,
-    /// The source queue's purge count when the copies entered their outbox.
+    /// How many times the source queue had been purged when these copies began to wait. A different
+    /// count reveals a later purge.
     #[prost(uint64, tag = "19")]
     pub purges: u64,
     /// The id of the shared body that holds the messages, if an exchange has already routed them;
@@ -82,19 +85,19 @@ pub(crate) struct Unsent {
     /// counts as one copy.
     #[prost(message, repeated, tag = "21")]
     pub targets: Vec<Target>,
-    /// If set, the copies were moved to a separate outbox for this routing class, so that they hold
-    /// up no others.
+    /// If set, these blocked copies wait in a separate outbox for their routing class, so that they
+    /// do not hold up copies that can be delivered.
     #[prost(message, optional, tag = "22")]
     pub class: Option<Class>,
-    /// Set if the targets were reachable only through bindings whose owners lack permission, so
-    /// each attempt has to route the dead letter again.
+    /// Set if the dead letter's target queues were reachable only through bindings whose owners
+    /// lack permission. Each attempt then has to route it again.
     #[prost(bool, tag = "23")]
     pub stopped: bool,
 }
 
-/// A group of copies that are blocked because of their own content. Each class has its own outbox,
-/// so that it does not hold up the others. The default class is for copies that a queue rejects as
-/// unsuitable.
+/// A routing class: a group of dead letters or forwarded copies that are blocked because of their
+/// own content. Each class waits in its own outbox, so that it does not hold up the others. The
+/// default class is for copies that a queue rejects as unsuitable.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Class {
     /// The hash of a dead letter's routing keys and of the headers that bindings match on.
@@ -107,10 +110,11 @@ pub(crate) struct Class {
 /// The messages of an unfinished fan-out that one queue has yet to receive.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Target {
-    /// The queue's name. Empty in a row that has [`Unsent::only`].
+    /// The target queue's name. Empty if [`Unsent::only`] already names it.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Indexes of the messages, ascending.
+    /// The indexes, within the fan-out's batch, of the messages that this queue still needs,
+    /// ascending.
     #[prost(uint32, repeated, tag = "2")]
     pub numbers: Vec<u32>,
 }
@@ -131,7 +135,7 @@ impl Unsent {
         }
     }
 
-    /// Whether a client published the messages, in which case they have no source queue.
+    /// Whether these messages come straight from a client's publish, and so have no source queue.
     pub(crate) fn is_published(&self) -> bool {
         self.staged != 0 && self.dead_letter.is_none()
     }
@@ -141,7 +145,7 @@ impl Unsent {
         self.is_published() && !self.only.is_empty() && self.class.is_none()
     }
 
-    /// The target, formatted for display.
+    /// The target queue or exchange, formatted for display.
     pub(crate) fn target(&self) -> String {
         match (&self.dead_letter, self.only.as_str()) {
             (Some(_), "") => match self
@@ -165,8 +169,8 @@ impl Unsent {
         }
     }
 
-    /// The size of the originals of the first `count` copies. This is 0 for a fan-out, which stores
-    /// its messages only once.
+    /// The encoded size of the original messages of the first `count` pending copies. This is 0 for
+    /// a fan-out, which stores its messages only once.
     pub(crate) fn bytes(&self, count: usize) -> u64 {
         self.lengths
             .iter()
@@ -176,7 +180,7 @@ impl Unsent {
             .sum()
     }
 
-    /// The copies that remain after the first `sent`.
+    /// Removes the first `sent` pending copies, and returns the rest.
     pub(crate) fn skip_first(mut self, sent: usize) -> Self {
         self.targets.drain(..sent.min(self.targets.len()));
         let rest = self.lengths.split_off(sent.min(self.lengths.len()));
@@ -188,7 +192,8 @@ impl Unsent {
         }
     }
 
-    /// Returns a row with only the copy at index `number`, assigned to `class`.
+    /// Returns a row with only the pending copy at index `number`, assigned to the routing class
+    /// `class`.
     pub(crate) fn single_copy_in_class(&self, number: usize, class: Class) -> Self {
         let mut one = self.clone().skip_first(number);
         one.lengths.truncate(1);
@@ -199,7 +204,8 @@ impl Unsent {
         }
     }
 
-    /// The position of the original of the copy with index `number`.
+    /// The position in the source queue of the message that the pending copy at index `number`
+    /// copies.
     pub(crate) fn position(&self, number: usize) -> u64 {
         self.first_position + if self.staged == 0 { number as u64 } else { 0 }
     }

@@ -10,7 +10,7 @@ pub(crate) struct Workflow {
     pub namespace: String,
     #[prost(string, tag = "2")]
     pub name: String,
-    /// The sum of `stored_bytes` over its journals.
+    /// The bytes that the journals of all the workflow's runs count against the byte quota.
     #[prost(uint64, tag = "3")]
     pub stored_bytes: u64,
     /// When the timer that expires the oldest finished run fires; 0 if no timer is set.
@@ -19,7 +19,7 @@ pub(crate) struct Workflow {
     /// Counts of the finished runs that are still retained.
     #[prost(message, required, tag = "5")]
     pub kept: Endings,
-    /// All runs that have ever finished.
+    /// Counts of all workflow runs that have ever finished, including those no longer retained.
     #[prost(message, required, tag = "6")]
     pub total: Endings,
     /// The total number of signals that were never consumed by their runs.
@@ -40,7 +40,7 @@ pub(crate) struct Patch {
     pub since_ms: u64,
 }
 
-/// Counts of finished runs.
+/// Counts of finished workflow runs, by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Endings {
     /// Runs that returned a result.
@@ -64,7 +64,7 @@ impl Endings {
     }
 }
 
-/// See [`super::Table::Journal`].
+/// The header of a workflow run's journal. See [`super::Table::Journal`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Journal {
     #[prost(string, tag = "1")]
@@ -73,20 +73,21 @@ pub(crate) struct Journal {
     pub key: bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub started_ms: u64,
-    /// The number of the latest [`EntryKind::Started`].
+    /// The number of the journal's latest [`EntryKind::Started`] entry, where replay begins.
     #[prost(uint64, tag = "4")]
     pub first: u64,
-    /// The number of the next entry.
+    /// The number that the next journal entry gets.
     #[prost(uint64, tag = "5")]
     pub next: u64,
-    /// How many `Record` commands workers have applied to the run.
+    /// How many `Record` commands, by which a worker writes to the journal, this workflow run has
+    /// had.
     #[prost(uint64, tag = "6")]
     pub records: u64,
-    /// The number of entries that replay needs: those from `first` on, and the signals that were
-    /// unread when the run last restarted.
+    /// The number of journal entries that replay needs: those from `first` on, and the signals that
+    /// were unread when the run last restarted.
     #[prost(uint64, tag = "7")]
     pub entries: u64,
-    /// The size of the entries that `entries` counts.
+    /// The total size of the journal entries that replay needs.
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
     #[prost(uint64, tag = "9")]
@@ -96,41 +97,47 @@ pub(crate) struct Journal {
     /// The bytes that the journal counts against the byte quota.
     #[prost(uint64, tag = "11")]
     pub stored_bytes: u64,
-    /// Whether the journal has an [`EntryKind::Cancel`] entry.
+    /// Whether the workflow run was asked to cancel: its journal has an [`EntryKind::Cancel`]
+    /// entry.
     #[prost(bool, tag = "12")]
     pub is_cancelled: bool,
-    /// What the run waited for when it last suspended.
+    /// What the workflow run waited for when it last suspended.
     #[prost(string, tag = "13")]
     pub waiting_for: String,
-    /// The kind of the entry that ended the run; unspecified while it is unfinished.
+    /// The kind of the journal entry that ended the workflow run; unspecified while it is
+    /// unfinished.
     #[prost(enumeration = "EntryKind", tag = "14")]
     pub ending: i32,
-    /// The number of the entry that ended the run.
+    /// The number of the journal entry that ended the workflow run.
     #[prost(uint64, tag = "15")]
     pub last: u64,
     #[prost(uint64, tag = "16")]
     pub ended_ms: u64,
-    /// The failure reason in the entry that ended the run, without a stack trace.
+    /// Why the workflow run failed, copied from its last journal entry without the stack trace.
     #[prost(string, tag = "17")]
     pub error: String,
-    /// The run is no longer kept, and its rows are being deleted.
+    /// Whether the finished workflow run is past its retention, so that its rows are being deleted.
     #[prost(bool, tag = "18")]
     pub is_expired: bool,
-    /// The number of the latest [`EntryKind::Cancel`] or [`EntryKind::Resume`]; 0 if there is none.
+    /// The number of the journal's latest [`EntryKind::Cancel`] or [`EntryKind::Resume`] entry; 0
+    /// if there is none.
     #[prost(uint64, tag = "19")]
     pub last_command: u64,
-    /// The [`crate::command::Record::until_ms`] of the run's last suspension.
+    /// When the workflow run asked to be woken at its last suspension. See
+    /// [`crate::command::Record::until_ms`].
     #[prost(uint64, tag = "20")]
     pub until_ms: u64,
     /// For a finished child run: a hash of the parent's step that started it. Otherwise 0.
     #[prost(fixed64, tag = "21")]
     pub called_by: u64,
-    /// The number and size of the entries that workers have written since the latest start.
+    /// The number and size of the journal entries that workers have written since the workflow run
+    /// last started or restarted.
     #[prost(uint64, tag = "22")]
     pub recorded_entries: u64,
     #[prost(uint64, tag = "23")]
     pub recorded_bytes: u64,
-    /// How many of the unread signals have been forwarded.
+    /// How many of the signals that the workflow run left unread have been forwarded to another
+    /// queue.
     #[prost(uint64, tag = "24")]
     pub forwarded: u64,
 }
@@ -138,7 +145,7 @@ pub(crate) struct Journal {
 /// The row that deduplicates a signal by its id within one journal.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct SignalId {
-    /// The number of the signal's entry.
+    /// The number of the journal entry that holds the signal.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// After this time, the id no longer deduplicates signals, provided that the run has restarted
@@ -147,6 +154,6 @@ pub(crate) struct SignalId {
     pub expires_ms: u64,
 }
 
-/// See [`super::Table::ReturnAddress`]. The entry has the name and id of the step, and the worker's
-/// result or failure once that is known.
+/// Identifies the workflow run and step that wait for a message's outcome. Also holds the worker's
+/// result or failure once that is known. See [`super::Table::ReturnAddress`].
 pub(crate) type ReturnAddress = StepOutcome;

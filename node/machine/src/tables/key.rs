@@ -31,7 +31,8 @@ pub(crate) use receipt::*;
 pub(crate) use topology::*;
 pub(crate) use transit::*;
 
-// The longest keys are names under (namespace, queue).
+// Checks at compile time that the longest row keys, such as a name after a namespace id and a queue
+// id, fit in `KEY_BYTES_MAX`.
 const _: () = assert!(1 + 4 + 8 + NAME_BYTES_MAX <= KEY_BYTES_MAX);
 const _: () = assert!(1 + 8 + 1 + 4 + KV_KEY_BYTES_MAX <= KEY_BYTES_MAX);
 const _: () = assert!(1 + 4 + PRODUCER_NAME_BYTES_MAX <= KEY_BYTES_MAX);
@@ -42,7 +43,7 @@ pub const NAMESPACE_DEFAULT: u32 = 1;
 /// A queue's id. It is never reused, even after the queue is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueId {
-    /// Its namespace.
+    /// The id of the queue's namespace.
     pub namespace: u32,
     /// The queue's number, unique in the shard.
     pub queue: u64,
@@ -51,13 +52,13 @@ pub struct QueueId {
 /// A subscription's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubId {
-    /// Its queue.
+    /// The queue that the subscription belongs to.
     pub queue: QueueId,
     /// The subscription's number, unique in the queue.
     pub sub: u32,
 }
 
-/// Identifies a lane: one message key within a subscription.
+/// Identifies a lane: the ordering state of one message key within a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaneId {
     pub(crate) sub: SubId,
@@ -135,10 +136,12 @@ impl Key {
         (self.len + rest.len() < KEY_BYTES_MAX).then(|| self.clone().raw(rest.as_bytes()))
     }
 
-    /// The least key above every key that begins with this one.
+    /// The exclusive end of a prefix scan: the smallest key above all keys that begin with this
+    /// one.
     pub(crate) fn end(&self) -> Self {
         let mut end = self.clone();
-        // A table's byte is below 255, so the carry always stops.
+        // A key's first byte, which names its table, is below 255, so the increment cannot overflow
+        // the whole key.
         while end.len > 0 {
             if end.bytes[end.len - 1] < u8::MAX {
                 end.bytes[end.len - 1] += 1;
@@ -149,7 +152,7 @@ impl Key {
         end
     }
 
-    /// The least key above this one. It is only called on keys far shorter than the limit.
+    /// The smallest key that sorts after this one. Only for keys far shorter than the length limit.
     pub(crate) fn next(&self) -> Self {
         self.clone().u8(0)
     }
@@ -237,7 +240,7 @@ pub(crate) fn version() -> Key {
     Key::table(Table::Meta).u8(4)
 }
 
-/// The names of a namespace's queues.
+/// The key prefix of the index of a namespace's queues by name.
 pub(crate) fn queue_names(namespace: u32) -> Key {
     Key::table(Table::QueueName).u32(namespace)
 }
@@ -250,7 +253,7 @@ pub(crate) fn tombstone(namespace: u32, name: Name<'_>) -> Key {
     tombstones(namespace).raw(name.as_str().as_bytes())
 }
 
-/// Every [`tombstone`] of a namespace.
+/// The key prefix of the tombstones of a namespace's deleted queues.
 pub(crate) fn tombstones(namespace: u32) -> Key {
     Key::table(Table::Tombstone).u32(namespace)
 }
@@ -259,7 +262,7 @@ pub(crate) fn tombstone_order(namespace: u32, number: u64) -> Key {
     Key::table(Table::TombstoneOrder).u32(namespace).u64(number)
 }
 
-/// Every [`tombstone_order`] of a namespace.
+/// The key prefix of the index that lists a namespace's queue tombstones in order of deletion.
 pub(crate) fn tombstone_orders(namespace: u32) -> Key {
     Key::table(Table::TombstoneOrder).u32(namespace)
 }
@@ -358,7 +361,7 @@ pub(crate) fn scan_turn() -> Key {
     Key::table(Table::Meta).u8(7)
 }
 
-/// Every [`pending_scan`].
+/// The key prefix of the markers for subscriptions that have messages left to scan.
 pub(crate) fn all_pending_scans() -> Key {
     Key::table(Table::Garbage).u8(0)
 }
@@ -367,7 +370,7 @@ pub(crate) fn job(job: u64) -> Key {
     Key::table(Table::Job).u64(job)
 }
 
-/// The index row for the latest message whose key has this `hash`.
+/// The key of the index row that locates the latest message whose message key has this `hash`.
 pub(crate) fn latest(id: QueueId, hash: u128) -> Key {
     Key::table(Table::Latest).queue(id).u128(hash)
 }
@@ -402,7 +405,7 @@ pub(crate) fn waiting(id: SubId, consumer: u64) -> Key {
     Key::table(Table::Waiting).sub(id).u64(consumer)
 }
 
-/// The names of a namespace's producer sessions.
+/// The key prefix of the index of a namespace's producer sessions by name.
 pub(crate) fn producer_names(namespace: u32) -> Key {
     Key::table(Table::ProducerName).u32(namespace)
 }
@@ -423,7 +426,7 @@ pub(crate) fn producer_runs(producer: u64) -> Key {
     Key::table(Table::ProducerRun).u64(producer)
 }
 
-/// The KV of a namespace.
+/// The key prefix of a namespace's key-value store.
 pub(crate) fn kv_all(namespace: u32) -> Key {
     Key::table(Table::Kv).u32(namespace)
 }
@@ -451,22 +454,24 @@ pub(crate) fn garbage_queue(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(1).queue(id)
 }
 
-/// Schedules a sweep of the rows under a subscription id that is no longer used.
+/// The key of the marker that schedules deleting the rows under a subscription id that is no longer
+/// used.
 pub(crate) fn garbage_sub(id: SubId) -> Key {
     Key::table(Table::Garbage).u8(3).sub(id)
 }
 
-/// Schedules a sweep of a queue's chunks that may no longer be needed.
+/// The key of the marker that schedules a sweep of a queue's chunks that may no longer be needed.
 pub(crate) fn garbage_chunks(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(4).queue(id)
 }
 
-/// Schedules a sweep of a queue's chunks that may be outside the retention limits.
+/// The key of the marker that schedules a sweep of a queue's chunks that may be outside the
+/// retention limits.
 pub(crate) fn garbage_retain(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(5).queue(id)
 }
 
-/// Schedules a check of one chunk that may no longer be needed.
+/// The key of the marker that schedules deleting one chunk, if it is no longer needed.
 pub(crate) fn garbage_chunk(id: QueueId, first_position: u64) -> Key {
     Key::table(Table::Garbage)
         .u8(6)
@@ -474,49 +479,52 @@ pub(crate) fn garbage_chunk(id: QueueId, first_position: u64) -> Key {
         .u64(first_position)
 }
 
-/// Every [`garbage_chunk`] of a queue.
+/// The key prefix of the markers for a queue's individual chunks that may no longer be needed.
 pub(crate) fn all_garbage_chunk_checks(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(6).queue(id)
 }
 
-/// Marks a consumer whose session has ended, and whose leases are not released yet.
+/// The key of the marker for a consumer whose session has ended, and whose leases are not released
+/// yet.
 pub(crate) fn ended_session(id: SubId, consumer: u64) -> Key {
     Key::table(Table::Garbage).u8(7).sub(id).u64(consumer)
 }
 
-/// Every [`ended_session`].
+/// The key prefix of the markers for ended consumer sessions whose leases are not released yet.
 pub(crate) fn all_ended_sessions() -> Key {
     Key::table(Table::Garbage).u8(7)
 }
 
-/// Marks a subscription that still has deliverable messages and consumers that could take them.
-/// `reached` is set if assignment has already served the subscription once, and makes it sort after
-/// those still waiting.
+/// The key of the marker for a subscription whose deliveries did not fit in an entry's work budget.
+/// Set `reached` if it has already been served once, so that it sorts after subscriptions that have
+/// not.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }
 
-/// Every [`unassigned`].
+/// The key prefix of the markers for subscriptions that have messages left to assign to consumers.
 pub(crate) fn all_unassigned() -> Key {
     Key::table(Table::Garbage).u8(8)
 }
 
-/// Marks a subscription that has a new id, and whose consumers have not all moved to it.
+/// The key of the marker for a subscription that got a new id in a seek or purge, and whose
+/// consumers have not all migrated to that id.
 pub(crate) fn consumer_migration(seat: SubId) -> Key {
     Key::table(Table::Garbage).u8(9).sub(seat)
 }
 
-/// Every [`consumer_migration`].
+/// The key prefix of the markers for subscriptions whose consumers are migrating to a new
+/// subscription id after a seek or purge.
 pub(crate) fn all_consumer_migrations() -> Key {
     Key::table(Table::Garbage).u8(9)
 }
 
-/// Marks a deleted subscription whose consumers have not all ended.
+/// The key of the marker for a deleted subscription whose consumer sessions have not all ended.
 pub(crate) fn consumer_teardown(seat: SubId) -> Key {
     Key::table(Table::Garbage).u8(10).sub(seat)
 }
 
-/// Every [`consumer_teardown`].
+/// The key prefix of the markers for deleted subscriptions that still have consumer sessions.
 pub(crate) fn all_consumer_teardowns() -> Key {
     Key::table(Table::Garbage).u8(10)
 }

@@ -11,7 +11,8 @@ use crate::store::StoreError;
 pub(crate) const BYTES_MAX: usize = 1920;
 const HEAD_BYTES: usize = 10;
 
-/// Consumes the first record of a page. Returns its hash and its encoded lane.
+/// Consumes the first record of a page of lanes (per-key ordering state). Returns the hash of its
+/// message key and its encoded lane.
 #[inline(always)]
 pub(crate) fn take<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
     if page.is_empty() {
@@ -31,7 +32,7 @@ fn truncated_page_error() -> StoreError {
     StoreError("a page of ordering groups is truncated".into())
 }
 
-/// A page, split at a hash.
+/// A page of lanes (per-key ordering state), divided around the record for one key hash.
 pub(crate) struct Around<'a> {
     pub(crate) before: &'a [u8],
     pub(crate) lane: Option<&'a [u8]>,
@@ -62,7 +63,8 @@ pub(crate) fn split_at_hash(page: &[u8], hash: u64) -> Result<Around<'_>, StoreE
     }
 }
 
-/// Applies changes that are in ascending order. `None` removes a lane.
+/// Applies changes, sorted by key hash, to a page of lanes (per-key ordering state). `None` removes
+/// a lane.
 pub(crate) fn apply_changes(
     mut page: &[u8],
     changes: &[(u64, Option<Vec<u8>>)],

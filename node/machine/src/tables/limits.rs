@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-/// A subscription's limits, precomputed for use during delivery. A zero means no limit.
+/// A subscription's rate and concurrency limits, precomputed for use during delivery. A zero means
+/// no limit.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Limits {
     /// The interval between deliveries at the limited rate, in nanoseconds.
@@ -14,15 +15,15 @@ pub(crate) struct Limits {
     pub concurrency: u32,
 }
 
-/// See [`super::Table::Tenant`].
+/// The counters by which a subscription's limits apply to one tenant. See [`super::Table::Tenant`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Tenant {
     #[prost(uint64, tag = "1")]
     pub leased: u64,
     #[prost(uint64, tag = "2")]
     pub throttled: u64,
-    /// The key suffix of the tenant's row in [`super::Table::Unthrottled`]; empty if it has no such
-    /// row.
+    /// Locates the tenant's next throttled messages once it is within its limits again: the key
+    /// suffix of its row in [`super::Table::Unthrottled`]. Empty if it has no such row.
     #[prost(bytes = "bytes", tag = "3")]
     pub next: Bytes,
 }
@@ -33,7 +34,7 @@ pub(crate) struct Bucket {
     #[prost(uint64, tag = "1")]
     pub full_at_ns: u64,
     /// Whether the bucket is out of tokens. Only the bucket's timer clears this flag, so that
-    /// deliveries do not depend on which entry reads the bucket first.
+    /// deliveries do not depend on which Raft entry reads the bucket first.
     #[prost(bool, tag = "2")]
     pub is_empty: bool,
     /// When the bucket's timer in [`super::Table::Deadline`] fires.

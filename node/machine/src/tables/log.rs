@@ -3,21 +3,21 @@
 use super::row::Queue;
 use crate::command::Compaction;
 
-/// The offsets of a queue.
+/// The range of Kafka-style offsets of a queue that is read as a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogBounds {
-    /// The position of offset 0.
+    /// The queue position that corresponds to log offset 0.
     pub base: u64,
     /// The first readable offset.
     pub start: u64,
-    /// The first offset in an open transaction, or else `end`.
+    /// The last stable offset, as in Kafka: the first offset in an open transaction, or else `end`.
     pub stable: u64,
     /// The offset of the next message.
     pub end: u64,
 }
 
 impl Queue {
-    /// See [`LogBounds::base`].
+    /// The queue position that corresponds to log offset 0. See [`LogBounds::base`].
     pub(crate) fn base(&self) -> u64 {
         if self.may_replace_lost {
             1
@@ -65,7 +65,8 @@ impl Queue {
         }
     }
 
-    /// The position at which readers and subscriptions stop.
+    /// The position at which readers and subscriptions stop: the start of the oldest open Kafka
+    /// transaction, or else the end of the queue.
     pub(crate) fn stable_end(&self) -> u64 {
         self.log
             .map(|log| log.undecided)
@@ -77,7 +78,7 @@ impl Queue {
 /// The part of a log queue's state that is in its queue row. All numbers are positions.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Log {
-    /// The position of offset 0.
+    /// The queue position that corresponds to log offset 0.
     #[prost(uint64, tag = "1")]
     pub base: u64,
     /// All messages below this position were trimmed.
@@ -86,7 +87,7 @@ pub(crate) struct Log {
     /// The position of the first message of the oldest open transaction, or 0 if none is open.
     #[prost(uint64, tag = "3")]
     pub undecided: u64,
-    /// The latest event time so far.
+    /// The highest event time of any message appended so far.
     #[prost(uint64, tag = "4")]
     pub latest_ms: u64,
     #[prost(message, optional, tag = "5")]
@@ -94,8 +95,8 @@ pub(crate) struct Log {
     /// The keys of all messages below this position are in the compaction index.
     #[prost(uint64, tag = "6")]
     pub indexed_to: u64,
-    /// The tombstones below this position are deleted, except in chunks that a subscription still
-    /// needs.
+    /// Compaction has deleted the tombstones below this position, except in chunks that a
+    /// subscription still needs.
     #[prost(uint64, tag = "7")]
     pub purged_to: u64,
     /// When the log's compaction timer fires; 0 if no timer is set.
@@ -113,17 +114,17 @@ impl Log {
     }
 }
 
-/// What counts towards a log's size limits. See [`crate::log::size`].
+/// The byte counters to which a log queue's size limits apply. See [`crate::log::size`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct LogSize {
     /// The queue's `bytes_published` when this log's size was first measured.
     #[prost(uint64, tag = "1")]
     pub uncounted_to: u64,
-    /// The size of the chunks that are still within the retention limits, as a sum of fixed-point
-    /// byte weights.
+    /// The size of the chunks that are still within the retention limits. It is a fixed-point
+    /// number, because each byte is weighted by its chunk's compression ratio.
     #[prost(uint64, tag = "2")]
     pub kept: u64,
-    /// The part of `kept` that compaction has not indexed yet.
+    /// The size of the retained chunks that compaction has not indexed yet. Included in `kept`.
     #[prost(uint64, tag = "3")]
     pub dirty: u64,
     /// Compaction skips a chunk until it is this old or `segment_bytes` bytes follow it.
@@ -131,8 +132,8 @@ pub(crate) struct LogSize {
     pub segment_ms: u64,
     #[prost(uint64, tag = "5")]
     pub segment_bytes: u64,
-    /// The size of the messages that compaction has marked as deleted in counted chunks. These
-    /// bytes are freed when the chunks are rewritten.
+    /// The size of the messages that compaction has marked as deleted in the chunks that these
+    /// counters cover. These bytes are freed when the chunks are rewritten.
     #[prost(uint64, tag = "6")]
     pub replaced_bytes: u64,
 }
@@ -143,7 +144,7 @@ pub(crate) struct LogChunk {
     /// An upper bound on the event times of the chunk's messages.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
-    /// The maximum `time_ms` of this and all earlier chunks, so it never decreases.
+    /// The highest event time (`time_ms`) of this and all earlier chunks, so it never decreases.
     #[prost(uint64, tag = "2")]
     pub latest_ms: u64,
     /// The first position of the transaction that the chunk belongs to; 0 if it belongs to none.
@@ -157,11 +158,12 @@ pub(crate) struct LogChunk {
     pub indexed_at_ms: u64,
     #[prost(bool, tag = "6")]
     pub has_tombstones: bool,
-    /// The fixed-point weight with which each of the chunk's bytes counts towards the log's size; 0
-    /// before version 7.
+    /// The chunk's compression ratio in fixed point: how much each of its bytes counts towards the
+    /// log's size. 0 if it was written before version 7.
     #[prost(uint64, tag = "7")]
     pub byte_weight: u64,
-    /// Whether [`LogSize::replaced_bytes`] includes this chunk although its `byte_weight` is 0.
+    /// For a chunk from before version 7, whose `byte_weight` is 0: whether its compacted messages
+    /// have been added to [`LogSize::replaced_bytes`].
     #[prost(bool, tag = "8")]
     pub counts_replaced: bool,
 }
@@ -187,23 +189,25 @@ impl LogChunk {
     }
 }
 
-/// A producer of [`crate::command::Append`] in one partition.
+/// The state that one partition keeps for a Kafka-style producer, which uses
+/// [`crate::command::Append`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Appender {
     #[prost(uint32, tag = "1")]
     pub epoch: u32,
-    /// Its last batches in this epoch, oldest first.
+    /// The producer's most recent batches in this epoch, oldest first, kept to recognize retries.
     #[prost(message, repeated, tag = "2")]
     pub batches: Vec<AppendedBatch>,
     /// Whether the producer's epoch was raised, so that its sequence must start at 0.
     #[prost(bool, tag = "3")]
     pub restarts: bool,
-    /// The serial number of its last transaction.
+    /// The serial number of the producer's last transaction.
     #[prost(uint64, tag = "4")]
     pub serial: u64,
     #[prost(bool, tag = "5")]
     pub is_open: bool,
-    /// The first position of its open transaction; 0 if the transaction has no message yet.
+    /// The first position of the producer's open transaction; 0 if the transaction has no message
+    /// yet.
     #[prost(uint64, tag = "6")]
     pub transaction: u64,
     #[prost(uint64, tag = "7")]
@@ -211,7 +215,8 @@ pub(crate) struct Appender {
     /// When the producer's expiry timer fires.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
-    /// The bytes that this row adds to its namespace's `appender_bytes`; 0 before version 7.
+    /// The bytes that this row counts against the byte quota, through its namespace's
+    /// `appender_bytes`. 0 if it was written before version 7.
     #[prost(uint64, tag = "9")]
     pub counted_bytes: u64,
 }

@@ -4,23 +4,23 @@ use prost::Message;
 
 use crate::command::{Floor, Quotas};
 
-/// See [`super::Table::Namespace`].
+/// A namespace's usage counters and quotas. See [`super::Table::Namespace`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Namespace {
     #[prost(uint64, tag = "1")]
     pub queues: u64,
     #[prost(uint64, tag = "2")]
     pub producers: u64,
-    /// Keys of the KV.
+    /// The number of keys in the namespace's key-value store.
     #[prost(uint64, tag = "3")]
     pub kv_keys: u64,
-    /// Length of keys and values of the KV.
+    /// The total size of the keys and values in the namespace's key-value store.
     #[prost(uint64, tag = "4")]
     pub kv_bytes: u64,
     /// The version of the last KV write.
     #[prost(uint64, tag = "5")]
     pub last_version: u64,
-    /// Rows in [`super::Table::Tombstone`].
+    /// The number of tombstones of deleted queues, in [`super::Table::Tombstone`].
     #[prost(uint64, tag = "6")]
     pub tombstones: u64,
     /// The sequence number of the most recently created queue tombstone.
@@ -33,7 +33,7 @@ pub(crate) struct Namespace {
     /// The first lease token of a new queue whose name has no tombstone.
     #[prost(uint64, tag = "9")]
     pub floor_token: u64,
-    /// Subscriptions of its queues.
+    /// The number of subscriptions in all of the namespace's queues.
     #[prost(uint64, tag = "10")]
     pub subscriptions: u64,
     #[prost(uint64, tag = "11")]
@@ -42,8 +42,8 @@ pub(crate) struct Namespace {
     /// swept.
     #[prost(uint64, tag = "12")]
     pub bytes: u64,
-    /// The revision of the quotas. 0 means 1, for `default` before its first change. A deleted
-    /// namespace has none.
+    /// The revision of the quotas. It is 0, which means 1, in the namespace `default` until its
+    /// quotas first change. A deleted namespace has no revision.
     #[prost(uint64, tag = "13")]
     pub revision: u64,
     #[prost(message, optional, tag = "14")]
@@ -54,17 +54,18 @@ pub(crate) struct Namespace {
     /// The highest next lease token of any deleted queue.
     #[prost(uint64, tag = "16")]
     pub top_token: u64,
-    /// Exchanges that are not built in.
+    /// The number of exchanges, excluding the built-in ones.
     #[prost(uint64, tag = "17")]
     pub exchanges: u64,
     /// Bindings to auto-delete exchanges. Their number is limited, to bound the work of a cascading
     /// deletion.
     #[prost(uint64, tag = "18")]
     pub cascading: u64,
-    /// Size of the bodies that are shared, or stored only for pending copies.
+    /// The size of the message bodies that several queues share, or that remain stored only because
+    /// dead letters or other copies still need them.
     #[prost(uint64, tag = "19")]
     pub pinned_bytes: u64,
-    /// Size of its exchanges and bindings.
+    /// The size of the namespace's exchanges and bindings.
     #[prost(uint64, tag = "20")]
     pub topology_bytes: u64,
     /// The number of published copies that are waiting for space in their queues: the sum of
@@ -78,30 +79,32 @@ pub(crate) struct Namespace {
     /// The size of the idempotency key records.
     #[prost(uint64, tag = "23")]
     pub record_bytes: u64,
-    /// The sum of `status_bytes` over its queues.
+    /// The size of the stored statuses of finished messages, summed over the namespace's queues.
     #[prost(uint64, tag = "24")]
     pub status_bytes: u64,
     /// The number of partitioned queues.
     #[prost(uint64, tag = "25")]
     pub partitioned_queues: u64,
-    /// A transaction may combine local KV keys with a queue's leases only if the queue has this
-    /// many partitions.
+    /// The partition count that the namespace's partition-local KV keys are tied to. A transaction
+    /// may combine such keys with a queue's leases only if the queue has this many partitions.
     #[prost(uint32, tag = "26")]
     pub key_partitions: u32,
     /// Whether all of the namespace's partitioned queues date from version 7 or later.
     #[prost(bool, tag = "27")]
     pub is_partitioned_since_joins: bool,
-    /// Set if `key_partitions` comes only from Kafka topics without subscriptions, so another queue
-    /// may take over the local keys. Since version 7.
+    /// Set if only Kafka topics without subscriptions have determined `key_partitions`, so that
+    /// another queue may still tie the partition-local KV keys to its own partition count. Since
+    /// version 7.
     #[prost(bool, tag = "28")]
     pub has_unclaimed_keys: bool,
-    /// The sum of `counted_bytes` over the producers of `Append`. Since version 7.
+    /// The bytes charged to the quota for the state of Kafka-style producers. Since version 7.
     #[prost(uint64, tag = "29")]
     pub appender_bytes: u64,
-    /// The sum of `counted_bytes` over the rows in [`super::Table::Failures`].
+    /// The bytes charged to the quota for the messages' failure reasons, in
+    /// [`super::Table::Failures`].
     #[prost(uint64, tag = "30")]
     pub failure_bytes: u64,
-    /// The size of the journals of its workflows.
+    /// The size of the journals of the namespace's workflow runs.
     #[prost(uint64, tag = "31")]
     pub journal_bytes: u64,
     /// Whether a queue in any partition is known to have had a [schema rule](crate::rules). Since
@@ -138,7 +141,8 @@ impl Namespace {
         }
     }
 
-    /// The highest position, token and KV version that its deleted queues and its KV have reached.
+    /// The highest position and lease token of the namespace's deleted queues, and its highest KV
+    /// version.
     pub(crate) fn high_water_marks(&self) -> Ends {
         Ends {
             position: self.floor_position.max(self.top_position),
@@ -148,25 +152,26 @@ impl Namespace {
     }
 }
 
-/// See [`super::Table::Meta`].
+/// The shard-wide counters of namespaces. See [`super::Table::Meta`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Namespaces {
     /// The number of namespaces, excluding `default`.
     #[prost(uint64, tag = "1")]
     pub count: u64,
-    /// Rows in [`super::Table::NamespaceTombstone`].
+    /// The number of tombstones of deleted namespaces, in [`super::Table::NamespaceTombstone`].
     #[prost(uint64, tag = "2")]
     pub tombstones: u64,
-    /// Where numbering starts for a new namespace whose name has no tombstone.
+    /// Where positions, lease tokens and KV versions start in a new namespace whose name has no
+    /// tombstone.
     #[prost(message, optional, tag = "3")]
     pub floor: Option<Ends>,
-    /// Rows in [`super::Table::Placement`].
+    /// The number of namespaces placed in data shards, in [`super::Table::Placement`].
     #[prost(uint64, tag = "4")]
     pub placed: u64,
 }
 
-/// See [`super::Table::NamespaceTombstone`]: where numbering continues, so that no position, token
-/// or KV version is reused.
+/// Where a recreated namespace continues numbering, so that no position, lease token or KV version
+/// is reused. See [`super::Table::NamespaceTombstone`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Ends {
     /// Queues begin at this position or above; 0 means 1.

@@ -1,8 +1,10 @@
-//! Row types for copies that wait at their source queue until their target accepts them.
+//! Row types for dead letters and other copies that wait at their source queue until their target
+//! accepts them.
 
 use bytes::Bytes;
 
-/// The pending copies from one queue to one target. See [`super::Table::Outbox`].
+/// The dead letters or other copies from one queue that wait for one target to accept them. See
+/// [`super::Table::Outbox`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Outbox {
     #[prost(uint64, tag = "1")]
@@ -10,15 +12,17 @@ pub(crate) struct Outbox {
     /// The target, formatted for display: `queue name` or `exchange "name"`.
     #[prost(string, tag = "2")]
     pub to: String,
-    /// Number of its next row in [`super::Table::Pending`].
+    /// The sequence number for the next row of copies that is added to this outbox, in
+    /// [`super::Table::Pending`].
     #[prost(uint64, tag = "3")]
     pub next: u64,
     #[prost(uint64, tag = "4")]
     pub messages: u64,
-    /// Why the last attempt failed; unspecified if only the work budget ran out.
+    /// Why the last attempt to deliver the copies failed, as a `Blocked`. Unspecified if it only
+    /// ran out of work budget.
     #[prost(enumeration = "Blocked", tag = "5")]
     pub blocked: i32,
-    /// When the outbox was created, or a copy last left it.
+    /// When the outbox last made progress: it was created, or one of its copies left it.
     #[prost(uint64, tag = "6")]
     pub since_ms: u64,
     /// When the outbox's retry timer in [`super::Table::Deadline`] fires.
@@ -30,7 +34,8 @@ pub(crate) struct Outbox {
     pub waited_below: u64,
 }
 
-/// A reference count that keeps a body stored. See [`super::Table::Pin`].
+/// A reference count that keeps a message body stored while it is shared or waits to be copied. See
+/// [`super::Table::Pin`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Pin {
     /// The number of references to the body: from rows of pending copies, from chunks that link to
@@ -50,7 +55,7 @@ pub(crate) struct Pin {
     pub holds: Vec<u64>,
 }
 
-/// Refers to the shared body of a message. See [`super::Table::Link`].
+/// A chunk's reference to a message body that several queues share. See [`super::Table::Link`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Link {
     #[prost(uint64, tag = "1")]
@@ -83,7 +88,7 @@ pub(crate) struct StagedMessage {
     pub link: Option<Link>,
 }
 
-/// Why a copy cannot be stored now.
+/// Why a dead letter or other copy cannot be stored in its target queue now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Blocked {
@@ -97,7 +102,7 @@ pub enum Blocked {
     Full = 3,
     /// The target queue requires something that the message lacks, such as a key.
     Unsuitable = 4,
-    /// The exchange does not exist, or no working binding matches.
+    /// The target exchange does not exist, or none of its permitted bindings matches the message.
     Unroutable = 5,
 }
 

@@ -13,10 +13,11 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::memory::MemoryStore;
 use crate::store::{Read, StoreError};
 
-/// What a row belongs to.
+/// What a row belongs to, which decides whether the row moves in a shard split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RowOwner {
-    /// The shard: its time and counters, its copy of the catalogue, and its audit records.
+    /// The row belongs to the shard itself: its time and counters, its copy of the catalogue, or
+    /// its audit records.
     Shard,
     /// The namespace or partition with this id.
     Namespace(u32),
@@ -28,7 +29,7 @@ pub enum RowOwner {
 /// How to find the namespace that owns a row, which depends on the row's table.
 enum Rule {
     Shard,
-    /// The key begins with the namespace.
+    /// The row's key begins with the namespace id, after the table byte.
     Prefix,
     Lookup(fn(&dyn Read, &[u8], Bytes) -> Result<RowOwner, StoreError>),
 }
@@ -198,19 +199,19 @@ fn garbage_owner(key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
     }
 }
 
-/// The owner of the producer whose id is at `offset`.
+/// Finds the namespace of the producer session whose id is at `offset` in `key`.
 fn producer_owner(store: &dyn Read, key: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
     let producer = u64::from_be_bytes(field(key, offset)?);
     row_owner(store, &key::producer(producer))
 }
 
-/// The owner of another row, which may have been deleted.
+/// Looks up the row at `key` and returns what it belongs to. That row may have been deleted.
 pub(crate) fn row_owner(store: &dyn Read, key: &Key) -> Result<RowOwner, StoreError> {
     let found = store.get(key)?;
     found.map_or(Ok(RowOwner::Any), |value| owner_of(store, key, value))
 }
 
-/// The namespace whose id is at `offset`.
+/// Parses the namespace id at `offset` in `bytes`, as the owner of a row.
 fn namespace_at(bytes: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
     field(bytes, offset).map(|id| RowOwner::Namespace(u32::from_be_bytes(id)))
 }

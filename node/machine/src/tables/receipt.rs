@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use prost::Message;
 
-/// See [`super::Table::Receipt`].
+/// The receipts of several transactions of one producer, packed into one row. See
+/// [`super::Table::Receipt`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ReceiptPage {
     /// The receipts, in commit order.
@@ -15,7 +16,7 @@ pub(crate) struct ReceiptPage {
 pub(crate) struct Receipt {
     #[prost(uint64, tag = "1")]
     pub seq: u64,
-    /// An encoded `reply::Transacted`.
+    /// The transaction's result, as an encoded `reply::Transacted`.
     #[prost(bytes = "bytes", tag = "2")]
     pub done: Bytes,
 }

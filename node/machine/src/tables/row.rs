@@ -27,7 +27,8 @@ pub(crate) use super::trace::{Event, Traced};
 pub(crate) use super::transit::{Partitioning, Relayed, StoredParcel, Transit, Via};
 pub(crate) use super::user::{Access, Caller, Heir, Owner, User};
 
-/// See [`super::Table::Meta`]: the last id issued of each kind; 0 if none was issued yet.
+/// The shard's id counters: the last id issued of each kind, or 0 if none was. See
+/// [`super::Table::Meta`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Ids {
     #[prost(uint64, tag = "1")]
@@ -61,13 +62,15 @@ pub(crate) struct Ids {
     pub last_relayed: u64,
 }
 
-/// See [`super::Table::Tombstone`].
+/// What remains of a deleted queue, so that a new queue of the same name reuses no position or
+/// lease token. See [`super::Table::Tombstone`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Tombstone {
-    /// Above every position ever used under this name.
+    /// The position at which a new queue of this name starts, above all that the name has used.
     #[prost(uint64, tag = "1")]
     pub next_position: u64,
-    /// Above every token ever used under this name, in any subscription.
+    /// The lease token at which a new queue of this name starts, above all that any of the name's
+    /// subscriptions has issued.
     #[prost(uint64, tag = "2")]
     pub next_token: u64,
     /// The sequence number of this tombstone's row in [`super::Table::TombstoneOrder`].
@@ -75,7 +78,7 @@ pub(crate) struct Tombstone {
     pub number: u64,
 }
 
-/// See [`super::Table::Kv`].
+/// A value in a namespace's key-value store. See [`super::Table::Kv`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Value {
     #[prost(uint64, tag = "1")]
@@ -89,13 +92,13 @@ pub(crate) struct Value {
     /// quota instead of the KV quota.
     #[prost(bool, tag = "4")]
     pub is_record: bool,
-    /// Whether the state machine wrote this value as a join's record. Only such records have index
-    /// rows and can publish a message on their own.
+    /// Whether this value is the state of a fan-in or event, written by the state machine. Only
+    /// such values have index rows and can cause a message to be published.
     #[prost(bool, tag = "5")]
     pub is_join: bool,
 }
 
-/// See [`super::Table::Queue`].
+/// A queue's settings and counters. See [`super::Table::Queue`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Queue {
     #[prost(uint64, tag = "1")]
@@ -106,10 +109,10 @@ pub(crate) struct Queue {
     /// Encoded size of all messages ever published.
     #[prost(uint64, tag = "3")]
     pub bytes_published: u64,
-    /// The subscriptions, ascending.
+    /// The current ids of the queue's subscriptions, ascending.
     #[prost(uint32, repeated, tag = "4")]
     pub subs: Vec<u32>,
-    /// The highest number that a subscription ever had.
+    /// The highest subscription id that the queue has issued.
     #[prost(uint32, tag = "5")]
     pub last_sub: u32,
     #[prost(message, required, tag = "6")]
@@ -126,17 +129,18 @@ pub(crate) struct Queue {
     /// timer fires no later than when the oldest retained batch expires.
     #[prost(uint64, tag = "9")]
     pub retain_due_ms: u64,
-    /// The highest value that `kept_from` has ever had.
+    /// The furthest position that retention has ever reached: the highest past value of
+    /// `kept_from`.
     #[prost(uint64, tag = "10")]
     pub passed_to: u64,
-    /// The first token of a new subscription. It is above all tokens that deleted subscriptions
-    /// issued, in this queue or an earlier one of the same name.
+    /// The first lease token of a new subscription. It is above all tokens that deleted
+    /// subscriptions issued, in this queue or an earlier one of the same name.
     #[prost(uint64, tag = "11")]
     pub first_token: u64,
     /// The permanent ids ([seats](Sub::seat)) of the subscriptions, in the order of `subs`.
     #[prost(uint32, repeated, tag = "12")]
     pub seats: Vec<u32>,
-    /// Number of the last row of its trace.
+    /// The sequence number of the newest row in the queue's message trace.
     #[prost(uint64, tag = "13")]
     pub traced_last: u64,
     /// The total size of the values in the queue's trace rows.
@@ -155,10 +159,12 @@ pub(crate) struct Queue {
     /// The number of dead letters and other copies that wait in the queue's outboxes.
     #[prost(uint64, tag = "18")]
     pub pending: u64,
-    /// The encoded size of the originals of the pending copies.
+    /// The encoded size of the messages whose dead letters or other copies wait in the queue's
+    /// outboxes.
     #[prost(uint64, tag = "19")]
     pub pending_bytes: u64,
-    /// How many times the queue was purged while copies were pending.
+    /// How many times the queue was purged while dead letters or other copies waited in its
+    /// outboxes.
     #[prost(uint64, tag = "20")]
     pub purges: u64,
     /// How many of the pending copies were published to this queue and are waiting for space in it.
@@ -167,42 +173,46 @@ pub(crate) struct Queue {
     /// The limit on ready messages, copied from the queue's options.
     #[prost(message, optional, tag = "22")]
     pub ready_limit: Option<ReadyLimit>,
-    /// The total body size of all rows that the queue has ever had in [`super::Table::BodySizes`].
+    /// A running total of the body sizes that the queue has ever recorded in
+    /// [`super::Table::BodySizes`].
     #[prost(uint64, tag = "23")]
     pub body_bytes: u64,
-    /// How many outboxes hold its pending copies.
+    /// The number of outboxes in which the queue's dead letters and other copies wait.
     #[prost(uint64, tag = "24")]
     pub outboxes: u64,
-    /// Size of its rows in [`super::Table::Status`].
+    /// The size of the stored statuses of the queue's finished messages, in
+    /// [`super::Table::Status`].
     #[prost(uint64, tag = "25")]
     pub status_bytes: u64,
     /// The header names by which the queue's waiting dead letters are sorted into separate
     /// outboxes. While the queue has outboxes, names are only added to this list.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
-    /// The [`Sub::status_set`] of each subscription that keeps statuses.
+    /// For each subscription that keeps message statuses, the id under which they are stored. See
+    /// [`Sub::status_set`].
     #[prost(uint32, repeated, tag = "27")]
     pub status_sets: Vec<u32>,
-    /// How many status sets the queue has ever allocated.
+    /// How many ids the queue has ever allocated for storing its subscriptions' message statuses.
     #[prost(uint32, tag = "28")]
     pub status_sets_used: u32,
     #[prost(message, optional, tag = "29")]
     pub partitioning: Option<Partitioning>,
-    /// Set if it is a log queue.
+    /// The log state, such as offsets and compaction progress. Set only for a log queue.
     #[prost(message, optional, tag = "30")]
     pub log: Option<Log>,
     /// The bytes that compression saved out of `bytes_published`.
     #[prost(uint64, tag = "31")]
     pub bytes_saved: u64,
-    /// How many times the queue was purged since version 7. Event waiters without a timer use this
-    /// count to detect a purge.
+    /// How many times the queue was purged since version 7. A message that waits for an event
+    /// without a timeout is not in the queue yet, so it detects a purge by this count.
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
-    /// Whether the queue may replace a lost queue whose consumers are still running. Its offsets
-    /// then count from position 1, so that they start above those consumers' offsets.
+    /// Whether the queue may be the replacement for one that vanished in a data loss, and whose
+    /// consumers are still running. Its offsets then count from position 1, so that they start
+    /// above those consumers' offsets.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
-    /// Set if its messages are workflow runs.
+    /// The workflow state. Set only if the queue's messages are workflow runs.
     #[prost(message, optional, boxed, tag = "34")]
     pub workflow: Option<Box<Workflow>>,
 }
@@ -261,14 +271,14 @@ impl Queue {
     }
 }
 
-/// See [`super::Table::Routes`].
+/// The subject patterns that route messages to a queue. See [`super::Table::Routes`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Routes {
     #[prost(string, repeated, tag = "1")]
     pub patterns: Vec<String>,
 }
 
-/// See [`super::Table::Route`].
+/// Those of a queue's subject patterns that begin with the same token. See [`super::Table::Route`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Routed {
     /// The queue's name.
@@ -280,14 +290,16 @@ pub(crate) struct Routed {
     pub owner: Option<Owner>,
 }
 
-/// See [`super::Table::Run`]; decoded by `runs.rs`.
+/// The stored form of a run: a range of a subscription's messages that are in the same state.
+/// `runs.rs` decodes it. See [`super::Table::Run`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Run {
     #[prost(uint64, tag = "1")]
     pub count: u64,
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// 1 leased, 2 ready, 3 retrying, 4 delayed, 5 parked, 6 blocked, 7 waiting.
+    /// The messages' state: 1 leased, 2 ready, 3 retrying, 4 delayed, 5 parked, 6 blocked, 7
+    /// waiting.
     #[prost(uint32, tag = "3")]
     pub state: u32,
     /// For leased messages: the consumer that holds them.
@@ -296,8 +308,8 @@ pub(crate) struct Run {
     /// For leased messages: the lease token of the first one.
     #[prost(uint64, tag = "5")]
     pub first_token: u64,
-    /// Leased: when the lease ends. Retrying: when the messages are ready again. Delayed: when they
-    /// are due.
+    /// When the current state ends: the lease's deadline, the end of the retry backoff, or the due
+    /// time of delayed messages.
     #[prost(uint64, tag = "6")]
     pub time_ms: u64,
     #[prost(uint32, tag = "7")]
@@ -321,7 +333,8 @@ pub(crate) struct Run {
     pub tenant: u64,
 }
 
-/// See [`super::Table::Lane`].
+/// The ordering state of one message key, in a subscription with order `key`. See
+/// [`super::Table::Lane`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Lane {
     /// The consumer that holds messages of the key, if any.
@@ -330,22 +343,24 @@ pub(crate) struct Lane {
     /// The positions of the key's leased messages, ascending.
     #[prost(uint64, repeated, tag = "2")]
     pub leased: Vec<u64>,
-    /// The position of the key's message that is offered for delivery, or 0 if there is none. The
-    /// message [may have been leased since](crate::subs::lanes).
+    /// The position of the key's one message that is offered for delivery to any consumer, or 0 if
+    /// there is none. This field is not always updated when that message [is
+    /// leased](crate::subs::lanes).
     #[prost(uint64, tag = "3")]
     pub offered: u64,
-    /// Rows in [`super::Table::Queued`].
+    /// The number of the key's messages that are neither leased nor offered for delivery. Each has
+    /// a row in [`super::Table::Queued`].
     #[prost(uint64, tag = "4")]
     pub queued: u64,
     /// How many of the `queued` messages only wait for earlier ones of their key. The others are
     /// retrying or blocked.
     #[prost(uint64, tag = "5")]
     pub waiting: u64,
-    /// The key is parked.
+    /// Whether the message key is parked, so that none of its messages is delivered.
     #[prost(bool, tag = "6")]
     pub parked: bool,
-    /// The position in the lane's [`super::Table::Next`] row: the message that the consumer holding
-    /// this key may get next. 0 means none.
+    /// The position of the message that the consumer holding this key may get next, as indexed in
+    /// [`super::Table::Next`]. 0 means none.
     #[prost(uint64, tag = "7")]
     pub next: u64,
 }
@@ -356,7 +371,7 @@ impl Lane {
     }
 }
 
-/// See [`super::Table::Job`].
+/// A background job that redrives or discards parked messages. See [`super::Table::Job`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Job {
     #[prost(uint32, tag = "1")]
@@ -379,7 +394,7 @@ pub(crate) struct Job {
     /// The position at which the job resumes its scan of the parked messages.
     #[prost(uint64, tag = "9")]
     pub next_position: u64,
-    /// The queue's next position when the job was requested.
+    /// The end of the job's range: the queue's next position when the job was requested.
     #[prost(uint64, tag = "10")]
     pub end: u64,
     /// When the job's timer in [`super::Table::Deadline`] fires.
@@ -391,7 +406,7 @@ pub(crate) struct Job {
     pub lane: Option<u64>,
 }
 
-/// See [`super::Table::Producer`].
+/// The stored state of a producer session. See [`super::Table::Producer`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Producer {
     #[prost(uint32, tag = "1")]
@@ -418,12 +433,14 @@ pub(crate) struct Producer {
     /// The producer has received the receipts of its transactions up to this number.
     #[prost(uint64, tag = "10")]
     pub transactions_acked: u64,
-    /// Whether some of the producer's transaction receipts may be stored in pages. Since version 3.
+    /// Whether some of the producer's transaction receipts may be packed several to a row (a page).
+    /// Since version 3.
     #[prost(bool, tag = "11")]
     pub paged: bool,
 }
 
-/// See [`super::Table::ProducerRun`].
+/// The receipt of a publish, kept so that a retry gets the same answer. See
+/// [`super::Table::ProducerRun`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct ProducerRun {
     #[prost(uint64, tag = "1")]
@@ -432,7 +449,8 @@ pub(crate) struct ProducerRun {
     pub first_position: u64,
     #[prost(uint64, tag = "3")]
     pub count: u64,
-    /// Set if the messages went to other partitions. They have no position then.
+    /// The messages' relay numbers, if they were relayed to other partitions. They then have no
+    /// position here.
     #[prost(message, optional, tag = "4")]
     pub transit: Option<Span>,
 }
@@ -471,7 +489,8 @@ pub(crate) fn decode_queue_name_row(value: &[u8]) -> Result<(u64, u32), StoreErr
     }
 }
 
-/// The reverse of [`decode_queue_name_row`] for a partitioned queue.
+/// Encodes the id and partition count of a partitioned queue. The reverse of
+/// [`decode_queue_name_row`].
 pub(crate) fn encode_queue_name_row(queue: u64, partitions: u32) -> Bytes {
     [&queue.to_be_bytes()[..], &partitions.to_be_bytes()]
         .concat()
@@ -489,12 +508,12 @@ pub(crate) fn get_u32(rows: &impl Read, key: &Key) -> Result<Option<u32>, StoreE
     rows.get(key)?.map(decode).transpose()
 }
 
-/// The value of a row that holds a subscription's id, or a number.
+/// Encodes a subscription id or a count as a row value.
 pub(crate) fn of_u32(value: u32) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }
 
-/// The value of a row that holds an id.
+/// Encodes an id as a row value.
 pub(crate) fn of_u64(value: u64) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }

@@ -1,10 +1,11 @@
-//! The row of a finished message.
+//! The row type for the status of a finished message.
 
 use bytes::Bytes;
 
 use super::{EventKind, Failure};
 
-/// See [`super::Table::Status`].
+/// The outcome and result of a finished message, kept for lookups by id. See
+/// [`super::Table::Status`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Status {
     #[prost(uint64, tag = "1")]
@@ -26,8 +27,8 @@ pub(crate) struct Status {
     pub progress: Bytes,
     #[prost(bytes = "bytes", tag = "9")]
     pub result: Bytes,
-    /// If this message was an event's timer: the relay number of the message that replaced it.
-    /// Since version 7.
+    /// If this was the delayed message that implements an event's timeout, and a message relayed to
+    /// another partition replaced it: that message's relay number. Since version 7.
     #[prost(uint64, tag = "10")]
     pub relayed_as: u64,
 }

@@ -5,7 +5,7 @@ use prost::Message;
 use super::row::{Limits, Queue};
 use crate::command::{Order, Role, Settings};
 
-/// See [`super::Table::Sub`].
+/// A subscription's settings, delivery progress and counters. See [`super::Table::Sub`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Sub {
     /// The subscription's settings, with the defaults filled in.
@@ -20,7 +20,7 @@ pub(crate) struct Sub {
     /// The number of leased messages.
     #[prost(uint64, tag = "4")]
     pub leased: u64,
-    /// The number of messages below the cursor that are ready to be leased.
+    /// The number of ready messages below the cursor, such as those that were requeued.
     #[prost(uint64, tag = "5")]
     pub returned: u64,
     /// The number of messages that wait for their retry backoff.
@@ -29,10 +29,10 @@ pub(crate) struct Sub {
     /// Encoded size of all messages that are done.
     #[prost(uint64, tag = "7")]
     pub bytes_done: u64,
-    /// Attached consumers.
+    /// The number of attached consumers.
     #[prost(uint32, tag = "8")]
     pub consumers: u32,
-    /// Attached consumers that have credit left.
+    /// The number of attached consumers that have credit left.
     #[prost(uint32, tag = "9")]
     pub waiting: u32,
     /// The consumer that was served last. The next round of deliveries starts with the consumer
@@ -44,10 +44,11 @@ pub(crate) struct Sub {
     pub revision: u64,
     #[prost(bool, tag = "12")]
     pub paused: bool,
-    /// Whether the subscription has a row in [`super::Table::Filter`].
+    /// Whether the subscription has a filter, which is stored in [`super::Table::Filter`].
     #[prost(bool, tag = "13")]
     pub filtered: bool,
-    /// The first position that the subscription has not scanned; 0 if it has scanned everything.
+    /// The first position that the subscription has not yet scanned to classify its message as
+    /// ready, delayed or filtered out. 0 means that it has scanned everything.
     #[prost(uint64, tag = "14")]
     pub unseen_from: u64,
     /// The number of messages that are not due yet.
@@ -79,7 +80,7 @@ pub(crate) struct Sub {
     /// When the last consumer left, if none is attached.
     #[prost(uint64, tag = "23")]
     pub left_ms: u64,
-    /// Whether the subscription has a row in [`super::Table::Forward`].
+    /// Whether the subscription has forward rules, which are stored in [`super::Table::Forward`].
     #[prost(bool, tag = "24")]
     pub forwards: bool,
     /// Whether the queue's dead-letter exchange applies to this subscription.
@@ -88,13 +89,13 @@ pub(crate) struct Sub {
     /// The number of passive consumers.
     #[prost(uint32, tag = "26")]
     pub passive: u32,
-    /// One of its consumers is exclusive.
+    /// Whether one of the subscription's consumers is exclusive.
     #[prost(bool, tag = "27")]
     pub exclusive: bool,
     /// If set, all non-passive consumers except the oldest are on standby.
     #[prost(bool, tag = "28")]
     pub single_active: bool,
-    /// Some of its consumers may have a priority.
+    /// Whether any of the subscription's consumers may have a priority.
     #[prost(bool, tag = "29")]
     pub ranked: bool,
     /// The total body size of the messages that are ready or wait behind their key, according to
@@ -107,7 +108,7 @@ pub(crate) struct Sub {
     /// The rate and concurrency limits. Copied from the subscription's options.
     #[prost(message, optional, tag = "32")]
     pub limits: Option<Limits>,
-    /// How often its limits have changed.
+    /// How many times the rate and concurrency limits have changed.
     #[prost(uint64, tag = "33")]
     pub limits_revision: u64,
     /// The number of ready messages that their tenant's limit holds back. They are not counted in
@@ -118,29 +119,33 @@ pub(crate) struct Sub {
     /// ordinary ready ones again before anything is delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
-    /// The id that replaces the subscription id in the keys of its status rows; 0 if it keeps no
-    /// statuses. These ids count down from `u32::MAX`, so that a status set can be swept like a
-    /// subscription but never collides with a subscription id.
+    /// The id under which the subscription's message statuses are stored; 0 if it keeps none. These
+    /// ids count down from `u32::MAX`, so that their rows can be swept like a subscription's but
+    /// never collide with a subscription id.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
-    /// Whether its messages are workflow runs.
+    /// Whether the subscription's messages are workflow runs.
     #[prost(bool, tag = "37")]
     pub is_workflow: bool,
-    /// The number of the subscription's rows in [`super::Table::ReturnAddress`].
+    /// The number of the subscription's messages whose outcome a workflow run waits for. See
+    /// [`super::Table::ReturnAddress`].
     #[prost(uint64, tag = "38")]
     pub return_addresses: u64,
-    /// See [`crate::command::SubDefinition::cut`].
+    /// Keeps the order by key after a running queue is partitioned: the other partitions deliver
+    /// nothing until partition 0 has finished its messages below this position. 0 once it has. See
+    /// [`crate::command::SubDefinition::cut`].
     #[prost(uint64, tag = "39")]
     pub cut: u64,
-    /// In partition 0 of a newly partitioned queue: the other partitions wait for no message below
-    /// this position.
+    /// In partition 0 of a newly partitioned queue: how far the check for unfinished older messages
+    /// has got. The other partitions wait for no message below this position.
     #[prost(uint64, tag = "40")]
     pub cut_checked: u64,
     /// Whether the subscription delivers nothing here, because partition 0 still has messages from
     /// before the queue was partitioned.
     #[prost(bool, tag = "41")]
     pub is_held: bool,
-    /// See [`crate::command::SubDefinition::token_floor`].
+    /// The lowest token for new leases, so that a key's fencing tokens keep rising when the key
+    /// moves to another partition. See [`crate::command::SubDefinition::token_floor`].
     #[prost(uint64, tag = "42")]
     pub token_floor: u64,
 }
@@ -172,7 +177,7 @@ pub struct Counts {
 }
 
 impl Sub {
-    /// Consumers that are not passive.
+    /// The number of consumers that are not passive.
     pub(crate) fn active(&self) -> u32 {
         self.consumers.saturating_sub(self.passive)
     }
@@ -199,7 +204,7 @@ impl Sub {
         self.settings.order() == Order::Key
     }
 
-    /// Whether it has a row in [`super::Table::SubOptions`].
+    /// Whether the subscription has options, which are stored in [`super::Table::SubOptions`].
     pub(crate) fn has_options(&self) -> bool {
         self.keep_status_ms != 0 || self.limits.is_some()
     }

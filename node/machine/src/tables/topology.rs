@@ -3,7 +3,7 @@
 use super::user::Owner;
 use crate::command::{Binding, Exchange, QueueOptions};
 
-/// See [`super::Table::Options`].
+/// A queue's options, such as its dead-letter exchange. See [`super::Table::Options`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Options {
     #[prost(message, required, tag = "1")]
@@ -20,7 +20,7 @@ pub(crate) struct Options {
     pub expires_at_ms: u64,
 }
 
-/// See [`super::Table::Exchange`].
+/// An exchange and the user who declared it. See [`super::Table::Exchange`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct OwnedExchange {
     #[prost(message, required, tag = "1")]
@@ -33,7 +33,7 @@ pub(crate) struct OwnedExchange {
     pub charged_bytes: u64,
 }
 
-/// See [`super::Table::Binding`].
+/// A binding and the users who declared it. See [`super::Table::Binding`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct OwnedBinding {
     #[prost(message, required, tag = "1")]

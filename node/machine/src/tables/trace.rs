@@ -51,37 +51,37 @@ pub(crate) struct Event {
 pub enum EventKind {
     /// Unknown to this version.
     Unspecified = 0,
-    /// It was published.
+    /// The message was published.
     Published = 1,
-    /// It was leased to a consumer.
+    /// The message was leased to a consumer.
     Leased = 2,
-    /// It is done.
+    /// The message was acknowledged.
     Acknowledged = 3,
-    /// Its consumer reported a failure.
+    /// The message's consumer reported a failure.
     Failed = 4,
-    /// Its lease expired, which counts as a failure.
+    /// The message's lease expired, which counts as a failure.
     LeaseExpired = 5,
-    /// Its consumer released it, or detached.
+    /// The message's consumer released it, or detached.
     Released = 6,
-    /// Its lease was revoked, because a message ordered before it was returned.
+    /// The message's lease was revoked, because a message ordered before it was returned.
     Revoked = 7,
-    /// It was parked.
+    /// The message was parked.
     Parked = 8,
-    /// It was redriven after being parked.
+    /// The message was redriven after being parked.
     Redriven = 9,
-    /// It was discarded on request, or because it had failed too often.
+    /// The message was discarded on request, or because it had failed too often.
     Discarded = 10,
-    /// Its time to live expired.
+    /// The message's time to live expired.
     Expired = 11,
-    /// It was dropped by a queue limit or by retention.
+    /// The message was dropped by a queue limit or by retention.
     Dropped = 12,
-    /// It was cancelled before it was due.
+    /// The message was cancelled before it was due.
     Cancelled = 13,
     /// A seek moved the subscription to this message or an earlier one.
     Sought = 14,
     /// The queue was purged, except for leased messages.
     Purged = 15,
-    /// A copy was published to another queue.
+    /// A forward rule published a copy of the message to another queue.
     Forwarded = 16,
     /// The target queue did not accept a forwarded copy.
     NotForwarded = 17,

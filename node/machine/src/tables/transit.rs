@@ -9,27 +9,30 @@ use crate::reply::Span;
 /// Describes one partition of a partitioned queue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Partitioning {
-    /// The namespace, without a partition.
+    /// The namespace's name, without a partition suffix.
     #[prost(string, tag = "1")]
     pub namespace: String,
     #[prost(string, tag = "2")]
     pub name: String,
     #[prost(uint32, tag = "3")]
     pub count: u32,
-    /// The partition that this row belongs to.
+    /// The number of the partition that stores this row.
     #[prost(uint32, tag = "4")]
     pub own: u32,
     /// The round-robin position: the partition that gets the next batch whose messages name no
     /// partition, key or id.
     #[prost(uint32, tag = "5")]
     pub turn: u32,
-    /// See [`crate::command::Definition::origin`].
+    /// The queue's id in partition 0, which distinguishes it from earlier and later queues of the
+    /// same name. See [`crate::command::Definition::origin`].
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// The relay number of the queue's latest definition that this partition has applied.
+    /// The relay number of the latest queue definition (its settings and subscriptions) that this
+    /// partition has received and applied.
     #[prost(uint64, tag = "7")]
     pub defined: u64,
-    /// In partition 0: see [`crate::command::Definition::known`].
+    /// In partition 0: the relay number of the queue's last definition that another partition still
+    /// had from before a data loss. See [`crate::command::Definition::known`].
     #[prost(uint64, tag = "8")]
     pub known: u64,
 }
@@ -37,60 +40,65 @@ pub(crate) struct Partitioning {
 /// An outbox to another partition. See [`super::Table::Transit`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Transit {
-    /// The namespace, without a partition.
+    /// The namespace's name, without a partition suffix.
     #[prost(string, tag = "1")]
     pub namespace: String,
     #[prost(uint32, tag = "2")]
     pub source: u32,
-    /// The target partition. 0 for definitions, whose parcels name their targets.
+    /// The target partition. 0 in an outbox of queue definitions, each of which names its own
+    /// targets.
     #[prost(uint32, tag = "3")]
     pub target: u32,
     #[prost(enumeration = "Cargo", tag = "4")]
     pub cargo: i32,
     #[prost(string, tag = "5")]
     pub queue: String,
-    /// For placed messages: the queue's id in the source partition. The messages are discarded once
-    /// that queue is deleted.
+    /// For messages published to a partitioned queue: the queue's id in the source partition. The
+    /// messages are discarded once that queue is deleted.
     #[prost(uint64, tag = "6")]
     pub queue_id: u64,
     #[prost(uint64, tag = "7")]
     pub messages: u64,
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
-    /// When the outbox was created or last trimmed; 0 before version 7.
+    /// When this outbox to another partition was created, or delivered batches were last removed
+    /// from it. 0 before version 7.
     #[prost(uint64, tag = "9")]
     pub progress_ms: u64,
 }
 
-/// See [`super::Table::Parcel`].
+/// A batch that waits to be relayed to another partition. See [`super::Table::Parcel`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct StoredParcel {
-    /// The parcel, without its message bytes.
+    /// The batch to relay, without its message bytes.
     #[prost(message, required, tag = "1")]
     pub parcel: Parcel,
-    /// The id of the shared body that holds the parcel's messages.
+    /// The id of the shared body row that holds the batch's messages.
     #[prost(uint64, tag = "2")]
     pub shared: u64,
-    /// The key of the parcel's outbox in [`super::Table::Transit`].
+    /// The row key of the outbox in which the batch waits to be relayed, in
+    /// [`super::Table::Transit`].
     #[prost(bytes = "bytes", tag = "3")]
     pub outbox: Bytes,
-    /// For a definition: it is sent to the partitions `1..targets_end`. A definition that another
-    /// partition sends back goes to partition 0.
+    /// For a queue definition: it is relayed to the partitions `1..targets_end`. A definition that
+    /// another partition sends back goes to partition 0.
     #[prost(uint32, tag = "4")]
     pub targets_end: u32,
-    /// If the parcel holds a queue definition: the queue's name.
+    /// If the relayed item is a queue definition: the queue's name.
     #[prost(string, tag = "5")]
     pub queue: String,
-    /// The relayed parcel from which this parcel was created. Since version 7.
+    /// If this batch passes on messages received from another partition: the batch in which they
+    /// arrived. Since version 7.
     #[prost(message, optional, tag = "6")]
     pub via: Option<Via>,
-    /// If the parcel holds a `Join`: the hashes that index it. See [`super::Table::Tagged`]. Since
-    /// version 7.
+    /// If the relayed item is a `Join`: the hashes of its name and message key, by which
+    /// [`super::Table::Tagged`] indexes it. Since version 7.
     #[prost(fixed64, repeated, tag = "7")]
     pub tags: Vec<u64>,
 }
 
-/// Identifies the relayed parcel that a local one was created from. See [`super::Table::Onward`].
+/// Identifies a batch received from another partition, whose messages this partition passes on. See
+/// [`super::Table::Onward`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Via {
     #[prost(uint32, tag = "1")]
@@ -103,18 +111,19 @@ pub(crate) struct Via {
 /// [`super::Table::Relayed`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Relayed {
-    /// All messages below this number have been received.
+    /// All messages with a lower relay number have been received.
     #[prost(uint64, tag = "1")]
     pub next: u64,
-    /// Before version 7: the numbers under which this partition passed on messages from parcels
-    /// that the source may send again.
+    /// Only before version 7: the relay numbers under which this partition passed on received
+    /// messages that the source partition may still resend.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
-    /// The numbers of the parcels that the last overtaking relay delivered out of order. Since
-    /// version 7.
+    /// The relay numbers of the batches that the latest out-of-order relay delivered ahead of
+    /// earlier ones. Since version 7.
     #[prost(uint64, repeated, tag = "3")]
     pub overtaken: Vec<u64>,
-    /// All parcels that have ever overtaken others are below this number. Since version 7.
+    /// All batches that were ever relayed ahead of earlier ones have a lower relay number than
+    /// this. Since version 7.
     #[prost(uint64, tag = "4")]
     pub overtaken_end: u64,
 }

@@ -4,20 +4,20 @@ use prost::Message;
 
 use crate::command;
 
-/// See [`super::Table::User`].
+/// A user's id, credentials and grants. See [`super::Table::User`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct User {
     /// The user's id. A user that is recreated under the same name gets a new id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Grows with every change.
+    /// Increases with every change to the user.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
     #[prost(message, required, tag = "3")]
     pub user: command::User,
 }
 
-/// See [`super::Table::Caller`].
+/// A user's current revision, which commands are checked against. See [`super::Table::Caller`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Caller {
     #[prost(uint64, tag = "1")]
@@ -26,7 +26,7 @@ pub(crate) struct Caller {
     pub name: String,
 }
 
-/// See [`super::Table::Meta`].
+/// The counts of users and administrators. See [`super::Table::Meta`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Access {
     #[prost(uint64, tag = "1")]
@@ -51,14 +51,14 @@ pub(crate) struct Owner {
     pub others: Vec<u64>,
 }
 
-/// See [`super::Table::Heir`].
+/// Records who inherited the exchanges and bindings of a deleted user. See [`super::Table::Heir`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Heir {
     /// The user who performed the deletion; 0 if the user deleted their own account.
     #[prost(uint64, tag = "1")]
     pub user: u64,
-    /// The deleted user's last grants. They are kept so that deleting a user does not restart
-    /// topology that a revoked grant had stopped.
+    /// The deleted user's last grants. They are kept so that deleting a user does not reactivate
+    /// bindings and other topology that a revoked grant had stopped.
     #[prost(message, repeated, tag = "2")]
     pub grants: Vec<command::Grant>,
 }

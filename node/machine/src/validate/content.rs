@@ -33,8 +33,8 @@ pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refus
     Ok(attributes(&decode_checked(encoded, now_ms)?))
 }
 
-/// Like [`admit`], for a message that is not a workflow's step. If the message has the headers that
-/// identify a step, also returns a copy without them. With them, the message would get the
+/// Validates a message like [`admit`], for one that is not a workflow step. If it has the headers
+/// that identify a step, also returns a copy without them. With them, the message would get the
 /// idempotency key of that step, and a consumer would drop the step as a duplicate.
 ///
 /// # Errors

@@ -53,8 +53,8 @@ pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refus
     Ok(bytes)
 }
 
-/// Checks only the counts and the reasons. Each range is checked when it is applied, since one
-/// range can be refused without the others.
+/// Checks only a settle command's counts and failure reasons. Each range of messages is checked
+/// when it is applied, since one range can be refused without the others.
 pub(crate) fn check_settle(command: &Settle) -> Result<(), Refusal> {
     check_ranges("ranges", command.ranges.iter())?;
     check_reasons(&command.reasons)
@@ -74,7 +74,8 @@ pub(super) fn check_ranges<'a>(
     at_most(field, messages, SETTLE_MESSAGES_MAX, "messages")
 }
 
-/// Checks the length of each reason, and that the number of reasons is within the limit for ranges.
+/// Checks the length of each failure reason, and that there are no more reasons than a settle may
+/// have ranges.
 pub(super) fn check_reasons(reasons: &[String]) -> Result<(), Refusal> {
     at_most(
         "reasons",

@@ -12,7 +12,8 @@ use crate::limits::MESSAGE_ID_BYTES_MAX;
 use crate::names::Name;
 use crate::reply::Refusal;
 
-/// Maximum length of a step's name, including its occurrence number and the prefix of an undo step.
+/// The maximum length of a workflow step's name, including its occurrence number and the prefix of
+/// an undo step.
 const OPERATION_BYTES_MAX: usize = STEP_NAME_BYTES_MAX + 32;
 
 pub(super) fn check_workflow_parts(command: &Transact) -> Result<(), Refusal> {

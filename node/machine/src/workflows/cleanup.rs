@@ -18,7 +18,7 @@ use crate::transit;
 use crate::tx::Tx;
 use crate::work::{Kind, Step};
 
-/// Schedules the cleanup of a journal's entries from the number `from` on.
+/// Schedules the cleanup of a workflow journal's entries, from the entry number `from` on.
 pub(crate) fn schedule<S: Store>(
     tx: &mut Tx<'_, S>,
     id: RunId,
@@ -30,7 +30,7 @@ pub(crate) fn schedule<S: Store>(
     tx.rows.put(&place, row::of_u64(pending.min(from)))
 }
 
-/// Cleans up journals until the entry has touched `until` rows.
+/// Cleans up workflow journals until the Raft entry has touched `until` rows, its work budget.
 pub(super) fn run<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     let all = key::all_garbage_journals();
     while tx.rows.touched() < until
@@ -58,8 +58,8 @@ pub(super) fn run<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreE
     Ok(())
 }
 
-/// Cleans up one journal. Returns the entry number at which to continue, if the work budget ran
-/// out.
+/// Cleans up one workflow journal. Returns the number of the journal entry at which to continue, if
+/// the work budget ran out.
 fn clean_journal<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
@@ -133,8 +133,9 @@ pub(super) fn is_forwarding_stopped<S: Store>(
     Ok(matches!(unread_signal_target(tx, queue)?, Some((_, false))))
 }
 
-/// Sends an unread signal to the queue that gets the workflow's dropped messages. Returns false if
-/// there is none, or if the owner of that rule has lost the permission.
+/// Forwards a signal that its run never read to the queue that gets the workflow's dropped
+/// messages. Returns false if there is no such queue, or if the owner of that forward rule has lost
+/// the permission.
 fn forward_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     journal: &OpenJournal,
@@ -146,7 +147,8 @@ fn forward_signal<S: Store>(
         return Ok(false);
     };
     let workflow = state(tx, queue)?;
-    // A signal for an unknown run stores that run's id in `argument`.
+    // A signal for an unknown workflow run is kept in a placeholder journal, so its `argument`
+    // holds the run's id instead.
     let run = match signal.argument.as_str() {
         "" => journal.header.id.as_str(),
         stray => stray,
@@ -166,7 +168,8 @@ fn forward_signal<S: Store>(
         ..Message::default()
     };
     let (namespace, partition) = split(&workflow.namespace);
-    // An outbox to partition 0 keeps the message while its queue is full, down or missing.
+    // Send the message through an outbox to partition 0, which keeps it while the target queue is
+    // full, unavailable or missing.
     let outbox = Transit {
         namespace: namespace.into(),
         source: partition.unwrap_or(0),

@@ -1,4 +1,4 @@
-//! Ends workflow runs, and forgets them after the workflow's `keep_runs_ms`.
+//! Ends workflow runs, and deletes them after the workflow's retention period, `keep_runs_ms`.
 
 use bytes::Bytes;
 use quorate_terms::failure;
@@ -80,7 +80,7 @@ pub(crate) fn end<S: Store>(
     journal.save(tx)
 }
 
-/// Restarts the retention period of a finished run, because it has unread signals.
+/// Restarts the retention period of a finished workflow run, because it has unread signals.
 pub(crate) fn restart_retention<S: Store>(
     tx: &mut Tx<'_, S>,
     journal: &mut OpenJournal,
@@ -93,13 +93,14 @@ pub(crate) fn restart_retention<S: Store>(
     set_timer(tx, journal.id.queue)
 }
 
-/// The key of a finished run's row in [`crate::tables::Table::FinishedRun`].
+/// The key of a workflow run's row in the index of finished runs,
+/// [`crate::tables::Table::FinishedRun`].
 pub(crate) fn index_row(id: RunId, header: &Journal) -> Key {
     let section = header.finished().map_or(0, RunState::section);
     key::finished_run(id, section, !header.ended_ms)
 }
 
-/// The time and position of the run that finished first.
+/// The end time and position of a workflow's oldest finished run that is still retained.
 pub(crate) fn oldest_finished(
     rows: &impl Read,
     queue: QueueId,
@@ -116,7 +117,7 @@ pub(crate) fn oldest_finished(
     Ok(found)
 }
 
-/// Sets the workflow's timer for its oldest finished run.
+/// Sets the timer that expires a workflow's oldest finished run.
 pub(crate) fn set_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let keep_ms = Limits::of(&tx.queue(queue)?.settings).keep_ms;
     let oldest = oldest_finished(&tx.rows, queue)?;
@@ -133,8 +134,8 @@ pub(crate) fn set_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<
     }
 }
 
-/// Handles a workflow's timer: forgets its oldest finished run, unless that would lose signals
-/// which cannot be forwarded yet.
+/// Handles a workflow's retention timer: expires its oldest finished run, unless that would lose
+/// signals which cannot be forwarded yet.
 pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let queue = Fields::of(timer).queue()?;
     let missing = || StoreError(format!("{queue:?} has a timer but no finished run"));
@@ -169,7 +170,8 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     set_timer(tx, queue)
 }
 
-/// Removes what a deleted workflow has outside its own tables. A sweep deletes the rest.
+/// When a workflow is deleted, removes its state outside the workflow tables. A later sweep deletes
+/// the rest.
 pub(crate) fn on_deletion<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let Some(workflow) = tx.queue(queue)?.workflow.take() else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! A run's journal: a header and numbered entries.
+//! A workflow run's journal: a header and numbered entries.
 //!
 //! The journal is created when the run first needs an entry. Starting a run is therefore an
 //! ordinary publish, whose cost does not depend on the kind of queue.
@@ -24,8 +24,8 @@ use crate::tables::row::{self, Journal, SignalId, Workflow};
 use crate::tables::{Key, LaneId, QueueId, RunId, chunk, key};
 use crate::tx::Tx;
 
-/// The bytes that a header and its index rows count against the byte quota, besides the run's id
-/// and key.
+/// The bytes that a journal's header and its index rows count against the byte quota, besides the
+/// workflow run's id and key.
 const HEADER_BYTES: u64 = 256;
 /// The bytes that a signal's id counts against the byte quota.
 pub(crate) const SIGNAL_ID_BYTES: u64 = 48;
@@ -36,7 +36,7 @@ const IDS_CHECKED: usize = 4;
 pub(crate) const STRAY_POSITION: u64 = 0;
 
 impl Journal {
-    /// How the run ended, if it has.
+    /// How the workflow run ended; `None` if it is unfinished.
     pub(crate) fn finished(&self) -> Option<RunState> {
         match self.ending() {
             EntryKind::Completed => Some(RunState::Completed),
@@ -57,7 +57,8 @@ impl Journal {
         HEADER_BYTES + (self.id.len() + self.key.len()) as u64
     }
 
-    /// Refuses further entries if `entries` or `bytes` has reached its limit.
+    /// Refuses further journal entries if their number, `entries`, or their size, `bytes`, has
+    /// reached the workflow's limit.
     pub(crate) fn check_capacity(
         &self,
         entries: u64,
@@ -85,7 +86,7 @@ pub(crate) fn header(rows: &impl Read, id: RunId) -> Result<Option<Journal>, Sto
     Ok(row::get(rows, &key::journal(id))?.filter(|header: &Journal| !header.is_expired))
 }
 
-/// The position of the latest finished run with this id.
+/// The position of the latest finished workflow run with this id.
 pub(crate) fn finished(
     rows: &impl Read,
     queue: QueueId,
@@ -94,7 +95,7 @@ pub(crate) fn finished(
     row::get_u64(rows, &key::finished_id(queue, id))
 }
 
-/// Whether a run already has a signal with this id.
+/// Whether a workflow run has already received a signal with this id.
 pub(crate) fn has_signal<S: Store>(
     tx: &Tx<'_, S>,
     run: RunId,
@@ -109,7 +110,7 @@ pub(crate) fn has_signal<S: Store>(
     Ok(header(&tx.rows, run)?.is_some_and(|it| !it.is_signal_id_expired(&known, tx.now_ms)))
 }
 
-/// Whether a run exists and has not finished. `cursor` is the cursor of the workflow's
+/// Whether a workflow run exists and has not finished. `cursor` is the cursor of the workflow's
 /// subscription.
 pub(crate) fn is_unfinished(rows: &impl Read, id: RunId, cursor: u64) -> Result<bool, StoreError> {
     Ok(match id.position >= cursor {
@@ -118,7 +119,7 @@ pub(crate) fn is_unfinished(rows: &impl Read, id: RunId, cursor: u64) -> Result<
     })
 }
 
-/// Finds the latest run with an id. `cursor` is the cursor of the workflow's subscription.
+/// Finds the latest workflow run with an id. `cursor` is the cursor of the workflow's subscription.
 pub(crate) fn find(
     rows: &impl Read,
     queue: QueueId,
@@ -145,8 +146,8 @@ pub(crate) fn find(
     }
 }
 
-/// Builds the journal header and first entry from the stored message of a run that has no journal
-/// yet.
+/// Builds the journal header and first entry from the stored message of a workflow run that has no
+/// journal yet.
 pub(crate) fn initial_journal(
     rows: &impl Read,
     id: RunId,
@@ -163,7 +164,8 @@ pub(crate) fn initial_journal(
     ))
 }
 
-/// Like [`initial_journal`], for a message that was already read.
+/// Builds a workflow run's journal header and first entry like [`initial_journal`], from a message
+/// that was already read.
 pub(crate) fn journal_from_message(
     workflow: &Workflow,
     position: u64,
@@ -176,7 +178,8 @@ pub(crate) fn journal_from_message(
     };
     let started = Entry {
         time_ms: started_ms,
-        // A forwarded signal also has a header that names a run, but that run is not a parent.
+        // Record a parent run only if the message is a workflow step. A forwarded signal also has a
+        // header that names a run, but that run is not its parent.
         name: match text(STEP_HEADER).is_empty() {
             true => String::new(),
             false => text(RUN_HEADER),
@@ -198,17 +201,17 @@ pub(crate) fn journal_from_message(
     (header, started)
 }
 
-/// A journal that is being changed. [`Self::save`] writes its header.
+/// A workflow run's journal while it is being changed. [`Self::save`] writes its header.
 #[must_use = "the header must be saved"]
 pub(crate) struct OpenJournal {
     pub(crate) id: RunId,
     pub(crate) header: Journal,
-    /// The header's `stored_bytes` when it was read.
+    /// The journal's `stored_bytes` when it was read, which the quota counters already include.
     counted: u64,
 }
 
 impl OpenJournal {
-    /// Reads a journal, if it has a header. It may be expired.
+    /// Reads a workflow run's journal, if one is stored. The run may have expired.
     pub(crate) fn stored(rows: &impl Read, id: RunId) -> Result<Option<Self>, StoreError> {
         let found = row::get::<Journal>(rows, &key::journal(id))?;
         Ok(found.map(|header| Self {
@@ -218,7 +221,7 @@ impl OpenJournal {
         }))
     }
 
-    /// Reads a journal, or creates it from the run's message.
+    /// Reads a workflow run's journal, or creates it from the run's message.
     pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: RunId) -> Result<Self, StoreError> {
         if let Some(stored) = Self::stored(&tx.rows, id)? {
             return Ok(stored);
@@ -248,7 +251,7 @@ impl OpenJournal {
         Ok(journal)
     }
 
-    /// Appends an entry at the current time, and returns its number.
+    /// Appends a journal entry with the current time, and returns its number.
     pub(crate) fn append<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -299,8 +302,8 @@ impl OpenJournal {
         tx.rows.insert(&place, known.encode_to_vec().into())
     }
 
-    /// Deletes the expired ones among the few signal ids that sort from the key `from` on. The keys
-    /// are hashes, so this samples the ids evenly, and keeps the expired ones to a fraction of all.
+    /// Deletes expired signal ids, checking only the few whose row keys follow `from`. The keys are
+    /// hashes, so this samples the ids evenly, and keeps the expired ones to a fraction of all.
     fn delete_expired_ids<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -324,7 +327,7 @@ impl OpenJournal {
         Ok(())
     }
 
-    /// Writes the header, and updates the counts of stored bytes.
+    /// Writes the journal's header, and updates the counts of stored bytes.
     pub(crate) fn save<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let recount = |total: &mut u64| {
             *total = (*total + self.header.stored_bytes).saturating_sub(self.counted);
@@ -334,7 +337,8 @@ impl OpenJournal {
         tx.put_message(&key::journal(self.id), &self.header)
     }
 
-    /// Appends an entry that does not come from the run's worker, and wakes the run to process it.
+    /// Appends a journal entry that does not come from the workflow run's worker, such as a signal,
+    /// and wakes the run to process it.
     pub(crate) fn deliver<S: Store>(
         mut self,
         tx: &mut Tx<'_, S>,
@@ -364,7 +368,8 @@ pub(crate) fn wake<S: Store>(
         return Ok(());
     };
     match run.state {
-        // Suspending resets the attempt count, so attempt 1 means suspended rather than failed.
+        // A suspended workflow run is stored as a retrying message. Suspending resets the attempt
+        // count, so attempt 1 means suspended rather than failed.
         State::Retrying { .. } if run.attempt == 1 || is_urgent => {
             let part = runs::take(tx, sub, &run, id.position, id.position + 1)?;
             let ready = Run {

@@ -18,7 +18,7 @@ use crate::tables::row::Workflow;
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
 
-/// The workflow state of a queue that is known to be a workflow.
+/// The workflow state in a queue's row. The caller must know that the queue is a workflow.
 pub(crate) fn state<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     id: QueueId,
@@ -45,14 +45,14 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Delivers the outcomes of workflow steps and cleans up journals, after an entry's commands. Ticks
-/// continue what exceeds the work budget.
+/// Delivers the outcomes of workflow steps and cleans up journals, after a Raft entry's commands.
+/// Ticks continue what exceeds the work budget.
 pub(crate) fn finish_entry<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     if !tx.has_workflow_work {
         return Ok(());
     }
-    // Deliver outcomes only after the commands: delivery changes a subscription, which the
-    // operation that caused the outcome may be iterating over.
+    // Deliver the outcomes of workflow steps only after the commands: delivery changes a
+    // subscription, which the operation that caused the outcome may be iterating over.
     outcomes::deliver(tx, tx.capped_row_limit(WORKFLOW_ROWS_MIN))?;
     cleanup::run(tx, tx.rows.touched() + WORKFLOW_ROWS_MIN)
 }

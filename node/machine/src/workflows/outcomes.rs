@@ -1,4 +1,5 @@
-//! Reports the outcomes of workflow steps that queue consumers handle back to the calling runs.
+//! When a queue's consumer handles a workflow step, reports the step's outcome back to the calling
+//! run.
 //!
 //! A step's message has a return address. When its subscription has finished with it, the outcome
 //! waits in a row until the end of the entry. It is then appended to the run's journal, or relayed
@@ -52,13 +53,14 @@ fn step_identity(address: &ReturnAddress) -> [&str; 3] {
     [namespace, workflow, &address.entry.id]
 }
 
-/// Hashes a step's identity; never returns 0. No name contains the NUL separator.
+/// Hashes the names that identify a workflow step, separated by NUL, which no name contains. Never
+/// returns 0.
 fn hash_of(address: &ReturnAddress) -> u64 {
     (id_of(&step_identity(address).join("\0")) as u64).max(1)
 }
 
-/// The hash of the parent's step that started this child run, or 0 if it has no parent. See
-/// [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
+/// The hash of the parent's step that started this child workflow run, or 0 if it has no parent.
+/// See [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
 pub(super) fn parent_step_hash<S: Store>(
     tx: &mut Tx<'_, S>,
     run: RunId,
@@ -89,7 +91,8 @@ pub(crate) fn is_awaited<S: Store>(
     Ok(tx.sub(sub)?.return_addresses > 0 && tx.rows.get(&place)?.is_some())
 }
 
-/// Records which workflow run gets the outcome of a step's message, which was just published.
+/// Records which workflow run waits for the outcome of a message that one of its steps has just
+/// published.
 pub(crate) fn store_return_address<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -143,14 +146,15 @@ pub(crate) fn on_duplicate<S: Store>(
     Ok(false)
 }
 
-/// What a worker reports when it acknowledges a step's message.
+/// What a worker reports when it acknowledges the message of a workflow step.
 pub(crate) enum Report {
     Result(Bytes),
     Failure(String),
 }
 
 impl Report {
-    /// What the last entry of a child run reports to its parent.
+    /// Converts the last journal entry of a child workflow run to the outcome that its parent
+    /// receives.
     pub(crate) fn of_run(last: &Entry) -> Self {
         match last.kind() {
             EntryKind::Completed => Self::Result(last.value.clone()),
@@ -192,8 +196,8 @@ pub(crate) fn report<S: Store>(
     Ok(false)
 }
 
-/// Sends the outcomes of completed messages to the workflow runs that wait for them. The messages'
-/// failures must still be stored.
+/// Sends the outcomes of completed messages to the workflow runs that wait for them. Call before
+/// the messages' failure reasons are deleted.
 pub(crate) fn on_completion<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -242,7 +246,8 @@ pub(crate) fn on_completion<S: Store>(
     Ok(())
 }
 
-/// Tells a run that its step's message, or the subscription for it, is gone.
+/// Tells a workflow run that the message of one of its steps, or the subscription that should
+/// handle it, no longer exists.
 pub(crate) fn on_loss<S: Store>(
     tx: &mut Tx<'_, S>,
     mut address: ReturnAddress,
@@ -251,7 +256,8 @@ pub(crate) fn on_loss<S: Store>(
     enqueue(tx, address)
 }
 
-/// Moves the return addresses of `from..to` to a subscription's new internal id.
+/// After a subscription gets a new internal id, moves the records of which workflow runs wait for
+/// the messages `from..to` to that id.
 pub(crate) fn migrate<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,
@@ -294,7 +300,7 @@ fn enqueue<S: Store>(tx: &mut Tx<'_, S>, outcome: StepOutcome) -> Result<(), Sto
 }
 
 /// Sends the waiting outcomes of workflow steps to their runs: at least one, and more until the
-/// entry has touched `until` rows.
+/// Raft entry has touched `until` rows, its work budget.
 pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     let all = key::all_undelivered_outcomes();
     while let Some((place, value)) = tx.rows.first(&all, &all.end())? {
@@ -338,8 +344,8 @@ pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
     Ok(())
 }
 
-/// Whether the outcome's namespace still exists. It may have been deleted before a sweep found the
-/// return address, and then the run is gone too.
+/// Whether the namespace that a workflow step's outcome is addressed to still exists. If it was
+/// deleted before a sweep found the step, the calling run is gone too.
 fn namespace_exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<bool, StoreError> {
     let here = quorate_terms::partitions::bind(&outcome.caller.namespace, outcome.source);
     match lookup::namespace(&tx.rows, &here) {
@@ -349,8 +355,8 @@ fn namespace_exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<b
     }
 }
 
-/// Appends a step's outcome to the calling run's journal. A run that has ended, or was deleted with
-/// its workflow, no longer needs it.
+/// Appends a workflow step's outcome to the calling run's journal. A run that has ended, or was
+/// deleted with its workflow, no longer needs it.
 pub(crate) fn receive<S: Store>(
     tx: &mut Tx<'_, S>,
     outcome: StepOutcome,

@@ -23,11 +23,11 @@ const LIMIT: &str = "a limit on its backlog; use the namespace's byte quota";
 /// A workflow's limits, with the defaults filled in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How long a finished run is kept.
+    /// How long a finished workflow run is kept.
     pub keep_ms: u64,
-    /// The limit on a journal's entries.
+    /// The maximum number of entries in a run's journal.
     pub entries: u64,
-    /// The limit on a journal's size.
+    /// The maximum size of a run's journal, in bytes.
     pub bytes: u64,
 }
 
@@ -42,8 +42,8 @@ impl Limits {
     }
 }
 
-/// A queue's settings. The read is not charged to the work budget, so that commands cost the same
-/// as in earlier versions.
+/// Reads a queue's settings without charging the work budget, so that commands cost the same as in
+/// earlier versions.
 pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<QueueSettings, StoreError> {
     Ok(match tx.loaded_queue(id) {
         Some(queue) => queue.settings,
@@ -74,8 +74,8 @@ pub(crate) fn forbid(
     }
 }
 
-/// Refuses to remove a workflow run like a plain message, which would skip its compensation and the
-/// audit log.
+/// Refuses to remove a message if it is a workflow run, because that would skip the run's
+/// compensation and the audit log.
 pub(crate) fn forbid_removal<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<(), Stop> {
     Ok(forbid(
         &of(tx, id)?,
@@ -89,7 +89,8 @@ fn first_unsupported<const N: usize>(all: [(bool, &'static str, &str); N]) -> Re
     found.map_or(Ok(()), |(_, field, what)| Err(unsupported(field, what)))
 }
 
-/// Checks a queue's resolved settings, after an update has kept those that it omits.
+/// Checks that a workflow supports its queue's settings. For an update, call after merging in the
+/// settings that the request omits.
 pub(crate) fn check_queue(queue: &QueueSettings) -> Result<(), Refusal> {
     for (field, given, min, max) in [
         (
@@ -122,8 +123,8 @@ pub(crate) fn check_queue(queue: &QueueSettings) -> Result<(), Refusal> {
     first_unsupported([
         (queue.ttl_ms != 0, "ttl_ms", "a time to live"),
         (queue.priorities, "priorities", "priorities"),
-        // Refuse length limits: a new run that waits in an outbox for space would hold up the
-        // signals and cancels that end other runs.
+        // Refuse length limits: a new workflow run that waits for space would hold up the signals
+        // and cancels that are relayed after it, which could end other runs.
         (queue.max_length != 0, "max_length", LIMIT),
         (queue.max_bytes != 0, "max_bytes", LIMIT),
         (
@@ -139,7 +140,7 @@ pub(crate) fn check_queue(queue: &QueueSettings) -> Result<(), Refusal> {
     ])
 }
 
-/// Resolves the settings of a queue's subscription. A workflow has other defaults.
+/// Fills in the defaults of a subscription's settings, which differ if the queue is a workflow.
 pub(crate) fn resolve_sub(
     queue: &QueueSettings,
     given: &Settings,

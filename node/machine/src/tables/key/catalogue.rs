@@ -4,17 +4,17 @@ use super::{Key, QueueId, SubId};
 use crate::names::{Name, UserName};
 use crate::tables::Table;
 
-/// The user counters.
+/// The key of the row that counts users and administrators.
 pub(crate) fn access() -> Key {
     Key::table(Table::Meta).u8(5)
 }
 
-/// The namespace counters.
+/// The key of the row that counts the shard's namespaces.
 pub(crate) fn namespaces() -> Key {
     Key::table(Table::Meta).u8(6)
 }
 
-/// The catalogue's sync progress.
+/// The key of the row that records how far this shard's copy of the catalogue is synced.
 pub(crate) fn catalogue() -> Key {
     Key::table(Table::Meta).u8(8)
 }
@@ -55,28 +55,29 @@ pub(crate) fn trace(id: QueueId, number: u64) -> Key {
     Key::table(Table::Trace).queue(id).u64(number)
 }
 
-/// Schedules a sweep of the queue tombstones of a deleted namespace.
+/// The key of the marker that schedules a sweep of the queue tombstones of a deleted namespace.
 pub(crate) fn garbage_namespace(namespace: u32) -> Key {
     all_garbage_namespaces().u32(namespace)
 }
 
-/// Every [`garbage_namespace`].
+/// The key prefix of the markers for deleted namespaces whose queue tombstones await deletion.
 pub(crate) fn all_garbage_namespaces() -> Key {
     Key::table(Table::Garbage).u8(11)
 }
 
-/// Schedules a sweep of the id index rows that point into a deleted chunk.
+/// The key of the marker that schedules a sweep of the id index rows that point into a deleted
+/// chunk.
 pub(crate) fn garbage_ids(id: QueueId, first_position: u64) -> Key {
     all_garbage_ids(id).u64(first_position)
 }
 
-/// Every [`garbage_ids`] of a queue.
+/// The key prefix of the markers for a queue's deleted chunks whose message ids are still indexed.
 pub(crate) fn all_garbage_ids(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(13).queue(id)
 }
 
-/// Lists superseded messages that have not been subtracted from their chunks' counts of latest
-/// messages yet.
+/// The key of a row of deferred work for retention by key. It lists messages that a newer one of
+/// the same key has superseded, but that their chunks still count as the latest.
 pub(crate) fn garbage_superseded(id: QueueId, first_position: u64) -> Key {
     super::garbage_chunks(id).u64(first_position)
 }
@@ -87,48 +88,49 @@ pub(crate) fn queue_of_superseded(key: &[u8]) -> Option<QueueId> {
     fields.u64().and_then(|_| fields.queue()).ok()
 }
 
-/// Schedules trimming of a trace that is over its size limit.
+/// The key of the marker that schedules trimming of a trace that is over its size limit.
 pub(crate) fn garbage_trace(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(12).queue(id)
 }
 
-/// A subscription's forward rules.
+/// The key of the row with a subscription's forward rules.
 pub(crate) fn forward(id: SubId) -> Key {
     Key::table(Table::Forward).sub(id)
 }
 
-/// Messages waiting to be forwarded. `number` is the sequence number of the row's first message,
-/// counted from the oldest waiting message.
+/// The key of a row of messages that are waiting to be forwarded. `number` is the sequence number
+/// of the row's first message, counted from the oldest waiting message.
 pub(crate) fn unsent(number: u64) -> Key {
     all_unsent().u64(number)
 }
 
-/// Every [`unsent`].
+/// The key prefix of all rows of messages that are waiting to be forwarded.
 pub(crate) fn all_unsent() -> Key {
     Key::table(Table::Garbage).u8(14)
 }
 
-/// Marks the body of a chunk that was deleted before its messages were forwarded.
+/// The key of the marker for a body row that outlives its deleted chunk, because its messages may
+/// still have to be forwarded.
 pub(crate) fn garbage_body(id: QueueId, first_position: u64) -> Key {
     garbage_bodies(id).u64(first_position)
 }
 
-/// Every [`garbage_body`] of a queue.
+/// The key prefix of the markers for a queue's body rows that outlive their deleted chunks.
 pub(crate) fn garbage_bodies(id: QueueId) -> Key {
     all_garbage_bodies().queue(id)
 }
 
-/// Every [`garbage_body`].
+/// The key prefix of the markers, in all queues, for body rows that outlive their deleted chunks.
 pub(crate) fn all_garbage_bodies() -> Key {
     Key::table(Table::Garbage).u8(15)
 }
 
-/// The forward rules of a namespace.
+/// The key prefix of a namespace's forward rules.
 pub(crate) fn forwards(namespace: u32) -> Key {
     Key::table(Table::Forward).u32(namespace)
 }
 
-/// Schedules measuring the size of the logs that were created in version 6.
+/// The key of the marker that schedules measuring the size of log queues created in version 6.
 pub(crate) fn unmeasured_logs() -> Key {
     Key::table(Table::Garbage).u8(4)
 }

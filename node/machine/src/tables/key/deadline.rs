@@ -6,7 +6,7 @@ use crate::store::StoreError;
 use crate::tables::Table;
 use crate::work::Kind;
 
-/// Kinds of deadlines; the second field of their keys.
+/// The kinds of timer. In a timer's row key, the kind follows the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Due {
@@ -30,7 +30,8 @@ pub(crate) enum Due {
 }
 
 impl Due {
-    /// The kind of background work that this deadline causes, as reported to the reference model.
+    /// The kind of background work that this timer causes, as reported to the tests' reference
+    /// model.
     pub(crate) fn kind(self) -> Kind {
         match self {
             Due::Lease => Kind::Lease,
@@ -53,7 +54,8 @@ impl Due {
     }
 }
 
-/// The key of the timer that checks a newly partitioned queue for its old messages.
+/// The key of the timer that checks whether a newly partitioned queue has finished the messages
+/// from before it was partitioned.
 pub(crate) fn deadline_cut(time_ms: u64, id: QueueId) -> Key {
     Key::table(Table::Deadline)
         .u64(time_ms)

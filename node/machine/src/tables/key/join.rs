@@ -5,7 +5,7 @@ use twox_hash::XxHash3_64;
 use super::{Due, Key, Table};
 use crate::names::KvKey;
 
-/// Every [`open_join`] of a queue.
+/// The key prefix of the index of unfinished fan-ins and events that will publish to a queue.
 pub(crate) fn open_joins(namespace: u32, queue: &str) -> Key {
     Key::table(Table::OpenJoin)
         .u32(namespace)

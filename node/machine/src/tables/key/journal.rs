@@ -19,12 +19,12 @@ pub(crate) fn journal(id: RunId) -> Key {
     Key::table(Table::Journal).run(id)
 }
 
-/// Every [`journal_entry`] and [`signal_id`] of a run.
+/// The key prefix of a workflow run's journal entries and signal ids.
 pub(crate) fn journal_rows(id: RunId) -> Key {
     Key::table(Table::JournalEntry).run(id)
 }
 
-/// Every [`journal_entry`] of a run.
+/// The key prefix of a workflow run's journal entries.
 pub(crate) fn journal_entries(id: RunId) -> Key {
     journal_rows(id).u8(0)
 }
@@ -41,7 +41,7 @@ pub(crate) fn finished_id(queue: QueueId, hash: u128) -> Key {
     Key::table(Table::FinishedId).queue(queue).u128(hash)
 }
 
-/// Every [`finished_run`] of a workflow that ended in the same way.
+/// The key prefix of the index of a workflow's finished runs that have the outcome `section`.
 pub(crate) fn finished_runs(queue: QueueId, section: u8) -> Key {
     Key::table(Table::FinishedRun).queue(queue).u8(section)
 }
@@ -56,7 +56,7 @@ pub(crate) fn return_address(id: SubId, position: u64) -> Key {
     Key::table(Table::ReturnAddress).sub(id).u64(position)
 }
 
-/// Every [`undelivered_outcome`].
+/// The key prefix of the outcomes of workflow steps that have not been sent to their runs yet.
 pub(crate) fn all_undelivered_outcomes() -> Key {
     Key::table(Table::Garbage).u8(17)
 }
@@ -65,12 +65,12 @@ pub(crate) fn undelivered_outcome(number: u64) -> Key {
     all_undelivered_outcomes().u64(number)
 }
 
-/// Every [`garbage_journal`].
+/// The key prefix of the markers for workflow journals that await cleanup.
 pub(crate) fn all_garbage_journals() -> Key {
     Key::table(Table::Garbage).u8(18)
 }
 
-/// Schedules the cleanup of a journal.
+/// The key of the marker that schedules the cleanup of a workflow run's journal.
 pub(crate) fn garbage_journal(id: RunId) -> Key {
     all_garbage_journals().run(id)
 }

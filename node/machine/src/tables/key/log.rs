@@ -3,14 +3,14 @@
 use super::{Due, Fields, Key, QueueId, Table};
 use crate::store::StoreError;
 
-/// A producer's id and its owner.
+/// Identifies a producer that appends to a log: its producer id, then its owner.
 pub(crate) type AppenderId = (u64, u64);
 
 /// The kinds of rows in [`Table::Log`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum LogRow {
-    /// Value: `command::LogSettings`.
+    /// The log queue's settings. Value: `command::LogSettings`.
     Settings = 0,
     /// A producer's state, keyed by its id and owner. Value: `row::Appender`.
     Appender = 1,
@@ -24,11 +24,12 @@ pub(crate) enum LogRow {
     /// The compaction index, keyed by the hash of a message key (u128). Value: the latest position
     /// at which compaction has seen that key (u64).
     Latest = 5,
-    /// A chunk that is worth rewriting, by its first position. No value.
+    /// Marks a chunk that compaction has emptied enough to be worth rewriting. Keyed by the chunk's
+    /// first position. No value.
     Sparse = 6,
 }
 
-/// All rows of one kind.
+/// The key prefix of a log queue's rows of one kind.
 pub(crate) fn log_rows(id: QueueId, kind: LogRow) -> Key {
     Key::table(Table::Log).queue(id).u8(kind as u8)
 }

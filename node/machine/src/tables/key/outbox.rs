@@ -1,4 +1,5 @@
-//! Row keys for outboxes, their pending copies and shared bodies.
+//! Row keys for outboxes, in which dead letters and other copies wait for their target, and for
+//! message bodies that several queues share.
 
 use twox_hash::XxHash3_128;
 

@@ -3,8 +3,8 @@
 
 use super::{Key, SubId, Table};
 
-/// The base of the priority byte for suspected poison messages. The base for other messages is 255,
-/// so the two groups sort in separate ranges.
+/// An index key stores a base value minus the priority. This is the base for suspected poison
+/// messages. Other messages use 255, so the two groups sort in separate ranges.
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
@@ -22,12 +22,13 @@ pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
         .u64(first_position)
 }
 
-/// The key at which the index of ready ranges begins, after those with suspected poison messages.
+/// The key at which ordinary messages begin in a subscription's index of ready messages. Suspected
+/// poison messages sort before it.
 pub(crate) fn non_suspect_runs_start(id: SubId) -> Key {
     Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS + 1)
 }
 
-/// The suffix of a key in any index of ready runs: the priority byte and the first position.
+/// The suffix of a key in any index of ready messages: the priority byte and the first position.
 /// Suffixes sort the same way in all these indexes.
 pub(crate) fn delivery_order_suffix(key: &[u8]) -> &[u8] {
     &key[key.len().saturating_sub(1 + size_of::<u64>())..]

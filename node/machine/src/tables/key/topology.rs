@@ -47,7 +47,8 @@ pub(crate) fn binding(namespace: u32, binding: &Binding, lookup: &str) -> Key {
         .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
 
-/// The [`bindings_under`] prefix of a [`binding`] key.
+/// Cuts a [`binding`] key down to its [`bindings_under`] prefix, which all bindings with the same
+/// source exchange and lookup key share.
 pub(crate) fn prefix_of_binding(row: &Key) -> Result<Key, StoreError> {
     Key::read(&row[..row.len().saturating_sub(size_of::<u128>())])
 }
@@ -64,8 +65,8 @@ pub(crate) fn binding_by_target(namespace: u32, binding: &Binding) -> Key {
         .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
 
-/// The counter of the bindings under `prefix`, which is a [`bindings_under`] or [`bindings_to`]
-/// key.
+/// The key of the row that counts the bindings under `prefix`, which is a [`bindings_under`] or
+/// [`bindings_to`] key.
 pub(crate) fn binding_count(prefix: &Key) -> Key {
     Key::table(Table::BindingCount).raw(prefix)
 }

@@ -1,4 +1,4 @@
-//! Row keys for what is relayed between partitions.
+//! Row keys for the messages and queue definitions that are relayed between partitions.
 
 use twox_hash::XxHash3_128;
 
@@ -7,12 +7,13 @@ use crate::command::Cargo;
 use crate::store::StoreError;
 use crate::tables::row::{Transit, Via};
 
-/// Every [`transit`] of a namespace.
+/// The key prefix of a namespace's outboxes to other partitions.
 pub(crate) fn transits(namespace: u32) -> Key {
     Key::table(Table::Transit).u32(namespace)
 }
 
-/// The prefix of a namespace's [`transit`] keys that have this kind of cargo and no source queue.
+/// The key prefix of a namespace's outboxes to other partitions that hold this kind of item and
+/// have no source queue.
 pub(crate) fn unqueued_transits(namespace: u32, cargo: Cargo) -> Key {
     transits(namespace).u64(0).u8(cargo as u8)
 }
@@ -30,7 +31,7 @@ pub(crate) fn namespace_of_transit(outbox: &[u8]) -> Result<u32, StoreError> {
     Fields::of(outbox.get(..5).unwrap_or_default()).u32()
 }
 
-/// Every [`transit_order`] of an outbox.
+/// The key prefix of the ordered list of batches in an outbox to another partition.
 pub(crate) fn transit_orders(outbox: &Key) -> Key {
     Key::table(Table::TransitOrder).raw(&outbox[1..])
 }
@@ -57,13 +58,14 @@ pub(crate) fn relayed(queue: QueueId, source: u32, cargo: Cargo) -> Key {
         .u8(cargo as u8)
 }
 
-/// Every [`passed_floor`] and [`passed`] of a namespace.
+/// The key prefix of the rows that deduplicate messages relayed to partition 0 for queues that
+/// their source partitions lack.
 pub(crate) fn all_passed(namespace: u32) -> Key {
     Key::table(Table::Passed).u32(namespace)
 }
 
-/// The row with the number below which a source partition has trimmed all its parcels. This key is
-/// also the prefix of every [`passed`] key of that source.
+/// The key of the row with the relay number below which a source partition has deleted all its
+/// relayed batches, and so will not resend them. Also the prefix of that source's [`passed`] keys.
 pub(crate) fn passed_floor(namespace: u32, source: u32) -> Key {
     all_passed(namespace).u32(source)
 }
@@ -72,7 +74,8 @@ pub(crate) fn passed(namespace: u32, source: u32, queue: &str) -> Key {
     passed_floor(namespace, source).u128(XxHash3_128::oneshot(queue.as_bytes()))
 }
 
-/// Every [`onward`] of a relayed parcel.
+/// The key prefix of the index of batches that this partition created to pass on the messages of
+/// the received batch `via`.
 pub(crate) fn onwards(namespace: u32, via: Via) -> Key {
     Key::table(Table::Onward)
         .u32(namespace)
