@@ -41,7 +41,7 @@ pub(super) fn check(
     for (place, value) in chunks {
         let chunk = Chunk::decode(&place, value).map_err(failed)?;
         let info = log::info(store, id, &chunk).map_err(failed)?;
-        let [kept, dirty, replaced] = log::size::weights(queue, &chunk, &info);
+        let [kept, dirty, replaced] = log::size::size_contributions(queue, &chunk, &info);
         sums = [sums[0] + kept, sums[1] + dirty, sums[2] + replaced];
         *counted.entry(info.transaction).or_default() += 1;
         let indexed = chunk.first..chunk.end().min(state.indexed_to);

@@ -126,7 +126,7 @@ pub(super) fn check(
             view.expected
                 .insert(key::deadline_expiry(time_ms, id, first).to_vec());
         }
-        check_needed(store, view, id, queue, &chunk)?;
+        check_chunk_is_needed(store, view, id, queue, &chunk)?;
     }
     check_id_index(store, id)?;
     retain::check(store, view, id, queue)?;
@@ -136,7 +136,7 @@ pub(super) fn check(
 }
 
 /// Checks that a stored chunk is still needed, or is already scheduled for deletion.
-fn check_needed(
+fn check_chunk_is_needed(
     store: &impl Read,
     view: &View,
     id: QueueId,
@@ -184,7 +184,7 @@ fn is_retained(
 ) -> Result<bool, String> {
     let bounds = queue.settings.retain;
     let latest = store
-        .get(&key::latest_in(id, chunk.first))
+        .get(&key::latest_count_in_chunk(id, chunk.first))
         .map_err(failed)?
         .is_some();
     let in_front = !bounds.has_age_size_or_count_limit() || chunk.first >= queue.kept_from;

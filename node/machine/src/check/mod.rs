@@ -99,7 +99,7 @@ fn check_indexes(store: &impl Read, view: &View) -> Result<(), String> {
             if view.expected.contains(&key[..]) {
                 found.insert(key.to_vec());
             } else {
-                ensure(is_left_over(store, view, table, &key)?, || {
+                ensure(awaits_deletion(store, view, table, &key)?, || {
                     format!("the {table:?} index has an unexpected record {key:02x?}")
                 })?;
             }
@@ -111,7 +111,12 @@ fn check_indexes(store: &impl Read, view: &View) -> Result<(), String> {
     }
 }
 
-fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Result<bool, String> {
+fn awaits_deletion(
+    store: &impl Read,
+    view: &View,
+    table: Table,
+    key: &[u8],
+) -> Result<bool, String> {
     if table == Table::OpenJoin {
         return Ok(false);
     }

@@ -85,7 +85,7 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
             format!("namespace {id} exists but is marked as deleted")
         })?;
     }
-    let counted = counted_bytes(store)?;
+    let counted = sum_producer_and_failure_bytes(store)?;
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let id = Fields::of(&key).u32().map_err(failed)?;
         let row: Namespace = row::decode(&key, value).map_err(failed)?;
@@ -102,7 +102,7 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
 }
 
 /// Sums the bytes charged to each namespace for Kafka producers' state and for failure reasons.
-fn counted_bytes(store: &impl Read) -> Result<BTreeMap<u32, [u64; 2]>, String> {
+fn sum_producer_and_failure_bytes(store: &impl Read) -> Result<BTreeMap<u32, [u64; 2]>, String> {
     let mut sums = BTreeMap::<u32, [u64; 2]>::new();
     for (key, value) in scan(store, &key::all(Table::Log))? {
         if let Some(queue) = key::queue_of_appender(&key) {

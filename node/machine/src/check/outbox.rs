@@ -79,13 +79,16 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         })?;
     }
     super::transit::check_outboxes(store, &mut pins)?;
-    count_shared(store, &mut pins)?;
+    check_shared_bodies(store, &mut pins)?;
     check_pins(store, pins)
 }
 
 /// Checks the message bodies that several queues share. Adds the references to them, from chunks
 /// and from unfinished fan-outs, to the expected reference counts in `pins`.
-fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
+fn check_shared_bodies(
+    store: &impl Read,
+    pins: &mut BTreeMap<(QueueId, u64), u64>,
+) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Link))? {
         let link: Link = row::decode(&key, value).map_err(failed)?;
         let (queue, first) = parse_body_key(&key)?;

@@ -32,7 +32,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             format!("{workflow:?} should expire a run at {due_ms}")
         })?;
         view.expected
-            .extend(oldest.map(|_| key::deadline_runs(due_ms, *id).to_vec()));
+            .extend(oldest.map(|_| key::deadline_finished_runs(due_ms, *id).to_vec()));
     }
     for (place, value) in scan(store, &key::all(Table::Namespace))? {
         let row: Namespace = row::decode(&place, value).map_err(failed)?;
@@ -54,7 +54,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             })?;
         }
     }
-    check_deleted(store, view)
+    check_sweeps_are_pending(store, view)
 }
 
 fn is_unfinished(store: &impl Read, view: &View, id: SubId, position: u64) -> Result<bool, String> {
@@ -85,7 +85,7 @@ fn check_journals(
         rows += check_entries(store, id, &header)?;
         if !is_open && !header.is_expired {
             *kept.of(header.ending()) += 1;
-            index.insert(end::index_row(id, &header).to_vec());
+            index.insert(end::finished_run_key(id, &header).to_vec());
             ids.insert((
                 key::finished_id(queue, id_of(&header.id)).to_vec(),
                 position,
@@ -169,7 +169,7 @@ fn check_entries(store: &impl Read, id: RunId, header: &Journal) -> Result<usize
 }
 
 /// Checks that a sweep is pending for the rows of each deleted workflow and subscription.
-fn check_deleted(store: &impl Read, view: &View) -> Result<(), String> {
+fn check_sweeps_are_pending(store: &impl Read, view: &View) -> Result<(), String> {
     let is_pending = |place: &[u8]| Ok::<_, String>(store.get(place).map_err(failed)?.is_some());
     for table in [
         Table::Journal,

@@ -74,7 +74,7 @@ pub fn compress(
     // boundary.
     for mut lengths in lengths.chunks(CHUNK_MESSAGES_WITH_ROWS_MAX) {
         while !lengths.is_empty() {
-            let some = lengths.split_off(..block_messages(lengths, policy.block_bytes))?;
+            let some = lengths.split_off(..messages_in_next_block(lengths, policy.block_bytes))?;
             let messages = rest
                 .split_off(..total(some))
                 .filter(|bytes| !bytes.is_empty())?;
@@ -87,7 +87,7 @@ pub fn compress(
 
 /// How many of the messages with these lengths go into the next compressed block. Empty messages
 /// never begin a block.
-fn block_messages(lengths: &[u32], block_bytes: usize) -> usize {
+fn messages_in_next_block(lengths: &[u32], block_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = |length: &&u32| {
         let before = bytes;

@@ -20,7 +20,7 @@ use crate::tx::Tx;
 
 /// Computes a dead letter's routing class (a hash of its routing keys and headers) for each prefix
 /// of the header list `names`, coarsest first.
-fn classes_of(message: &Message, names: &[String]) -> Vec<Class> {
+fn routing_classes_of(message: &Message, names: &[String]) -> Vec<Class> {
     let keys = message.routing_keys();
     let mut hash = 0;
     for key in &keys {
@@ -49,7 +49,7 @@ fn classes_of(message: &Message, names: &[String]) -> Vec<Class> {
 
 /// A dead letter's routing class, computed from its routing keys alone.
 pub(crate) fn class_by_routing_keys(message: &Message) -> Class {
-    classes_of(message, &[]).swap_remove(0)
+    routing_classes_of(message, &[]).swap_remove(0)
 }
 
 /// Finds a more specific routing class than `of.class` that this dead letter belongs to, and whose
@@ -61,7 +61,7 @@ pub(crate) fn find_waiting_class<S: Store>(
 ) -> Result<Option<Class>, StoreError> {
     let mut all = match tx.find_queue(of.source())? {
         Some(queue) if queue.outboxes > 0 && of.staged == 0 => {
-            classes_of(message, &queue.class_headers)
+            routing_classes_of(message, &queue.class_headers)
         }
         Some(queue) if queue.outboxes > 0 => vec![class_by_routing_keys(message)],
         _ => return Ok(None),
@@ -98,5 +98,5 @@ pub(crate) fn finest_class<S: Store>(
             queue.class_headers.push(name);
         }
     }
-    Ok(classes_of(message, &queue.class_headers).pop())
+    Ok(routing_classes_of(message, &queue.class_headers).pop())
 }

@@ -119,7 +119,7 @@ impl<'m> Walk<'m> {
             }
             self.delaying
                 .extend(first.delays.then(|| exchange.to_string()));
-            self.follow(tx, exchange, keys, message)?
+            self.follow_bindings(tx, exchange, keys, message)?
         };
         let limit = if tx.version >= OUTBOXES {
             FAN_OUT_MAX
@@ -173,7 +173,7 @@ impl<'m> Walk<'m> {
 
     /// Follows the bindings from the exchange `first`. Returns the names of the queues reached, and
     /// whether the path included a headers exchange.
-    fn follow<S: Store>(
+    fn follow_bindings<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
         first: &str,

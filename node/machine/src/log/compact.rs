@@ -114,7 +114,9 @@ fn index_next_messages<S: Store>(
         return Ok(Progress::WaitsUntil(due_ms));
     }
     let from = log.indexed_to.max(chunk.first);
-    if chunks::is_needed(tx, id, &chunk)? && (tx.version < JOINS || is_unread(tx, id, &chunk)?) {
+    if chunks::is_needed(tx, id, &chunk)?
+        && (tx.version < JOINS || is_ahead_of_any_cursor(tx, id, &chunk)?)
+    {
         return Ok(Progress::WaitsUntil(
             tx.now_ms.saturating_add(BLOCKED_RETRY_MS),
         ));
@@ -137,7 +139,7 @@ fn index_next_messages<S: Store>(
     }
     let mut replaced = Vec::new();
     if is_aborted && !planted(Bug::AbortedRecordSupersedes) {
-        if is_last(tx, id, &chunk)? && !is_expired {
+        if is_last_chunk(tx, id, &chunk)? && !is_expired {
             return Ok(Progress::Idle);
         }
         to = chunk.end();
@@ -167,7 +169,11 @@ fn index_next_messages<S: Store>(
 }
 
 /// Whether some subscription's cursor has yet to pass the chunk.
-fn is_unread<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
+fn is_ahead_of_any_cursor<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<bool, StoreError> {
     for sub in tx.queue(id)?.subs.clone() {
         if tx.sub(SubId { queue: id, sub })?.cursor < chunk.end() {
             return Ok(true);
@@ -206,7 +212,7 @@ pub(crate) fn resume<S: Store>(
         return Ok(());
     };
     let mut info = info(&tx.rows, id, chunk)?;
-    if size::count_replaced(tx.queue(id)?, chunk, &mut info) {
+    if size::count_legacy_replaced_bytes(tx.queue(id)?, chunk, &mut info) {
         tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
     }
     let has_work =
@@ -290,7 +296,11 @@ fn grace_period_ms<S: Store>(
 
 /// Whether this is the log's last chunk. As in Kafka, it is kept, because many clients cannot read
 /// past a gap at the end of a log.
-fn is_last<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
+fn is_last_chunk<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<bool, StoreError> {
     Ok(tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position)
 }
 
@@ -306,7 +316,7 @@ fn purge_next_tombstones<S: Store>(
     };
     let info = info(&tx.rows, id, &chunk)?;
     if info.has_tombstones {
-        if is_last(tx, id, &chunk)? {
+        if is_last_chunk(tx, id, &chunk)? {
             return Ok(Progress::Idle);
         }
         let due_ms = info.indexed_at_ms.saturating_add(settings.tombstone_ms);
@@ -317,7 +327,7 @@ fn purge_next_tombstones<S: Store>(
         // must still find it after a seek. `resume` removes them later.
         if tx.version < JOINS || !chunks::is_needed(tx, id, &chunk)? {
             remove_tombstones(tx, id, &chunk, info)?;
-        } else if is_unread(tx, id, &chunk)? {
+        } else if is_ahead_of_any_cursor(tx, id, &chunk)? {
             return Ok(Progress::WaitsUntil(
                 tx.now_ms.saturating_add(BLOCKED_RETRY_MS),
             ));
@@ -397,7 +407,7 @@ fn mark_removed<S: Store>(
             .into_iter()
             .for_each(|position| info.remove(position - first));
         size::add(tx.queue(id)?, &chunk, &info);
-        size::count_replaced(tx.queue(id)?, &chunk, &mut info);
+        size::count_legacy_replaced_bytes(tx.queue(id)?, &chunk, &mut info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
         if is_sparse(&chunk, &info, tx.version) {
             tx.rows
@@ -408,7 +418,7 @@ fn mark_removed<S: Store>(
 }
 
 /// Removes the rows of the compaction key index that point into a chunk.
-pub(super) fn unindex<S: Store>(
+pub(super) fn remove_from_key_index<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     chunk: &Chunk,
@@ -447,7 +457,7 @@ fn rewrite_sparse_chunk<S: Store>(
     let is_pinned =
         tx.version >= JOINS && !is_empty && tx.rows.get(&key::pin(id, chunk.first))?.is_some();
     let is_needed = chunks::is_needed(tx, id, &chunk)?;
-    if is_pinned || is_needed && tx.version >= JOINS && !is_unread(tx, id, &chunk)? {
+    if is_pinned || is_needed && tx.version >= JOINS && !is_ahead_of_any_cursor(tx, id, &chunk)? {
         // Skip this chunk, so that it does not delay the rewriting of the others. `resume`
         // schedules it again.
         tx.rows.delete(&Key::read(&place)?)?;
@@ -467,7 +477,7 @@ fn rewrite_sparse_chunk<S: Store>(
         resume(tx, id, &chunk)?;
     } else if split::can_split(tx, id, &chunk)? {
         split::split(tx, id, &chunk, &info)?;
-        sweep::after_split(tx, id, &chunk)?;
+        sweep::enforce_retention_after_split(tx, id, &chunk)?;
     }
     Ok(Progress::Made)
 }

@@ -151,7 +151,7 @@ pub(crate) fn remove_chunk_rows<S: Store>(
     tx.rows
         .delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
     if info.indexed_at_ms != 0 {
-        compact::unindex(tx, id, chunk, &info)?;
+        compact::remove_from_key_index(tx, id, chunk, &info)?;
     }
     for kind in [LogRow::Open, LogRow::Aborted]
         .into_iter()

@@ -82,7 +82,11 @@ pub(crate) fn start_measuring_logs<S: Store>(
 
 /// For a chunk written by version 6: adds the size of its compacted messages to
 /// [`LogSize::replaced_bytes`]. Returns whether that has changed `info`.
-pub(super) fn count_replaced(queue: &mut Queue, chunk: &Chunk, info: &mut LogChunk) -> bool {
+pub(super) fn count_legacy_replaced_bytes(
+    queue: &mut Queue,
+    chunk: &Chunk,
+    info: &mut LogChunk,
+) -> bool {
     let is_measured = queue.log.is_some_and(|log| log.size.is_some());
     if !is_measured || info.byte_weight != 0 || info.counts_replaced || info.removed.is_empty() {
         return false;
@@ -93,7 +97,7 @@ pub(super) fn count_replaced(queue: &mut Queue, chunk: &Chunk, info: &mut LogChu
 }
 
 /// What a chunk adds to [`LogSize::kept`], [`LogSize::dirty`] and [`LogSize::replaced_bytes`].
-pub(crate) fn weights(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 3] {
+pub(crate) fn size_contributions(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 3] {
     if chunk.first < queue.passed_to || info.byte_weight == 0 && !info.counts_replaced {
         return [0; 3];
     }
@@ -123,7 +127,7 @@ pub(crate) fn subtract(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
 }
 
 fn update_counters(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) -> u64) {
-    let [kept, dirty, replaced] = weights(queue, chunk, info);
+    let [kept, dirty, replaced] = size_contributions(queue, chunk, info);
     if let Some(size) = queue.log.as_mut().and_then(|log| log.size.as_mut()) {
         size.kept = by(size.kept, kept);
         size.dirty = by(size.dirty, dirty);
@@ -149,7 +153,7 @@ pub(crate) fn chunk_info_if_measured<S: Store>(
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
-    let [kept, dirty, _] = weights(queue, oldest, info);
+    let [kept, dirty, _] = size_contributions(queue, oldest, info);
     let bytes = size.kept.saturating_sub(kept) / BYTE;
     if log.compaction.is_some() {
         return bytes.saturating_sub(size.dirty.saturating_sub(dirty) / BYTE);
@@ -164,7 +168,7 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
 /// if a full segment of such data follows it.
 pub(crate) fn min_compaction_age_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
-    let [_, own, _] = weights(queue, chunk, info);
+    let [_, own, _] = size_contributions(queue, chunk, info);
     if size.dirty.saturating_sub(own) / BYTE >= size.segment_bytes {
         0
     } else {

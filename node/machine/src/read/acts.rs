@@ -33,7 +33,7 @@ pub fn acts(
         limit.min(PAGE_MAX)
     } as usize;
     let end = key::all(Table::Act).end();
-    let mut at = key::act(from.max(first_since(store, since_ms)?));
+    let mut at = key::act(from.max(first_record_since(store, since_ms)?));
     let mut found = Acts::default();
     for rows_read in 0.. {
         let Some((row, value)) = store.first(&at, &end)? else {
@@ -55,7 +55,7 @@ pub fn acts(
 
 /// The number of the first audit record at or after `since_ms`. Binary search works because numbers
 /// have no gaps and time never decreases.
-fn first_since(store: &impl Read, since_ms: u64) -> Result<u64, StoreError> {
+fn first_record_since(store: &impl Read, since_ms: u64) -> Result<u64, StoreError> {
     partition_point(store, &key::all(Table::Act), key::act, |act: &Recorded| {
         act.time_ms < since_ms
     })

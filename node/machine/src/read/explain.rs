@@ -308,7 +308,7 @@ fn add_nonblocking_obstacles(
     let held = key::of_sub(Table::Held, id);
     if leased && let Some((row_key, _)) = store.first(&held, &held.end())? {
         let position = key::last_u64(&row_key)?;
-        let (consumer, until_ms) = holder(store, id, position)?;
+        let (consumer, until_ms) = lease_holder_and_deadline(store, id, position)?;
         found.push(Obstacle::Leased {
             messages: stat.leased,
             consumer,
@@ -320,7 +320,11 @@ fn add_nonblocking_obstacles(
 }
 
 /// The label of the consumer that holds a message, and the lease's deadline.
-fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), StoreError> {
+fn lease_holder_and_deadline(
+    store: &impl Read,
+    id: SubId,
+    position: u64,
+) -> Result<(String, u64), StoreError> {
     let Some(State::Leased {
         consumer,
         deadline_ms,
@@ -402,7 +406,7 @@ fn lane_obstacle(
         if lane.waiting == 0 {
             return Ok(None);
         }
-        let (consumer, until_ms) = holder(store, id, position)?;
+        let (consumer, until_ms) = lease_holder_and_deadline(store, id, position)?;
         let key = key_at(store, id.queue, position)?;
         return Ok(Some(Obstacle::Held {
             key,

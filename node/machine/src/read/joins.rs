@@ -31,7 +31,10 @@ const FAN_INS_LISTED: usize = 20;
 const BACKLOG_SHARE: u64 = 8;
 
 /// Maps each partition of a namespace that this shard stores to its internal namespace id.
-fn own_partitions(store: &impl Read, namespace: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
+fn partitions_in_this_shard(
+    store: &impl Read,
+    namespace: &str,
+) -> Result<BTreeMap<u32, u32>, ReadError> {
     let plain = Name::or_default("namespace", partitions::split(namespace).0)?;
     let mut found = BTreeMap::from_iter(lookup::find_namespace(store, plain)?.map(|id| (0, id)));
     let Some(all) = key::namespace_name(plain).then("@") else {
@@ -50,7 +53,7 @@ fn own_partitions(store: &impl Read, namespace: &str) -> Result<BTreeMap<u32, u3
 /// The lowest partition of a namespace in this shard that stores a fan-in or event under `key`.
 pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option<u32>, ReadError> {
     let key = KvKey::of(key)?;
-    for (number, id) in own_partitions(store, namespace)? {
+    for (number, id) in partitions_in_this_shard(store, namespace)? {
         if !matches!(joins::read(store, id, key)?, Found::Nothing) {
             return Ok(Some(number));
         }
@@ -61,10 +64,10 @@ pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option
 /// The outboxes through which this shard's partitions of a namespace relay `Join`s.
 pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>, ReadError> {
     let mut found = Vec::new();
-    for id in own_partitions(store, namespace)?.into_values() {
+    for id in partitions_in_this_shard(store, namespace)?.into_values() {
         found.extend(outboxes_in(
             store,
-            &key::unqueued_transits(id, Cargo::Joins),
+            &key::outboxes_without_queue(id, Cargo::Joins),
         )?);
     }
     Ok(found)
@@ -145,7 +148,7 @@ fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), 
         let Transit {
             messages, bytes, ..
         } = row::get(store, &Key::read(&outbox.key)?)?.unwrap_or_default();
-        if exceeds_share(messages, bytes) {
+        if exceeds_backlog_share(messages, bytes) {
             return Err(Refusal::TransitFull {
                 partition: outbox.target,
                 messages,
@@ -157,7 +160,7 @@ fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), 
     Ok(())
 }
 
-fn exceeds_share(messages: u64, bytes: u64) -> bool {
+fn exceeds_backlog_share(messages: u64, bytes: u64) -> bool {
     messages >= PENDING_COPIES_MAX / BACKLOG_SHARE || bytes >= TRANSIT_BYTES_MAX / BACKLOG_SHARE
 }
 
@@ -176,7 +179,7 @@ fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
 /// a backlog.
 pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
-    Ok(exceeds_share(outbox.messages, outbox.bytes))
+    Ok(exceeds_backlog_share(outbox.messages, outbox.bytes))
 }
 
 /// For each given queue and message key, finds the last `Join` that will publish such a message and
@@ -197,7 +200,7 @@ pub fn joins_ahead<'a>(
     let mut found = Vec::new();
     for tag in tags {
         found.extend(
-            last_tagged(store, &outbox, tag, &(0..u64::MAX))?
+            last_relay_number_with_tag(store, &outbox, tag, &(0..u64::MAX))?
                 .map(|last| Span { first: last, last }),
         );
     }
@@ -232,7 +235,7 @@ pub fn last_of_name(
     earlier: Earlier,
 ) -> Result<Option<u64>, ReadError> {
     let outbox = Key::read(outbox)?;
-    let last = |tag| last_tagged(store, &outbox, tag, &numbers);
+    let last = |tag| last_relay_number_with_tag(store, &outbox, tag, &numbers);
     let step = match earlier {
         Earlier::Removals => None,
         Earlier::Signals => last(joins::signal_tag(key))?,
@@ -241,7 +244,7 @@ pub fn last_of_name(
     Ok(step.max(last(joins::name_tag(key, true))?))
 }
 
-fn last_tagged(
+fn last_relay_number_with_tag(
     store: &impl Read,
     outbox: &Key,
     tag: u64,

@@ -274,7 +274,7 @@ pub fn records(
         let is_early = row.log.is_some() && hidden.info.time_ms < wanted.from_time_ms;
         at = match hidden.is_aborted || is_early {
             true => chunk.end(),
-            false => builder.add(store, id, &chunk, &hidden, at.max(chunk.first))?,
+            false => builder.add_chunk(store, id, &chunk, &hidden, at.max(chunk.first))?,
         };
         if at < chunk.end() {
             break;
@@ -296,7 +296,7 @@ struct RecordsBuilder {
 impl RecordsBuilder {
     /// Adds as many of a chunk's messages to the result as fit, starting at position `at`. Returns
     /// the next position to read.
-    fn add(
+    fn add_chunk(
         &mut self,
         store: &impl Read,
         id: QueueId,

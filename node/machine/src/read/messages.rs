@@ -141,7 +141,7 @@ pub fn messages(
         let chunk = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < end);
         builder.skip_to(chunk.as_ref().map_or(end, |chunk| chunk.first));
         if let Some(chunk) = chunk
-            && !builder.add(store, id, &chunk, &Hidden::of(store, id, is_log, &chunk)?)?
+            && !builder.add_chunk(store, id, &chunk, &Hidden::of(store, id, is_log, &chunk)?)?
         {
             break;
         }
@@ -181,7 +181,7 @@ impl PageBuilder {
     }
 
     /// Adds the remaining messages of a chunk to the page. Returns false if they do not all fit.
-    fn add(
+    fn add_chunk(
         &mut self,
         store: &impl Read,
         id: QueueId,

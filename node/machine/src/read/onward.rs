@@ -44,7 +44,7 @@ pub fn first_parcel(
     let place = Key::read(outbox)?;
     let first = store.first(
         &key::transit_order(&place, from),
-        &key::transit_orders(&place).end(),
+        &key::outbox_batches(&place).end(),
     )?;
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
@@ -77,10 +77,10 @@ pub fn onward(
     parcels: &[u64],
 ) -> Result<Vec<Onward>, ReadError> {
     let namespace = lookup::namespace(store, &outbox.namespace)?;
-    let earlier = legacy_marker(store, namespace, outbox)?;
+    let earlier = legacy_relay_progress(store, namespace, outbox)?;
     let mut found = Vec::new();
     for parcel in parcels.iter().copied().take(ONWARD_QUESTION_MAX) {
-        let all = key::onwards(
+        let all = key::passed_on_batches(
             namespace,
             Via {
                 source: outbox.source,
@@ -106,7 +106,7 @@ pub fn onward(
 /// Before version 7, passed-on messages were tracked per source outbox instead of per batch.
 /// Returns that record for `outbox`, if some of its messages have not reached their final
 /// partition.
-fn legacy_marker(
+fn legacy_relay_progress(
     store: &impl Read,
     namespace: u32,
     outbox: &Relay,

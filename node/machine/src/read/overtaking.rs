@@ -34,7 +34,7 @@ pub fn queued(
 ) -> Result<(Vec<Queued>, Option<u64>), StoreError> {
     let namespace = key::namespace_of_transit(outbox)?;
     let place = Key::read(outbox)?;
-    let end = key::transit_orders(&place).end();
+    let end = key::outbox_batches(&place).end();
     let mut page = Vec::new();
     let mut from = first;
     let mut bytes = 0;

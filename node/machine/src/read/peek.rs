@@ -128,7 +128,7 @@ pub(super) fn peek_range(
         if page.rows >= PEEK_ROWS_MAX {
             return Ok((page.found, at));
         }
-        let stretch = stretch_at(store, id, sub, at, tail)?;
+        let stretch = same_state_range_at(store, id, sub, at, tail)?;
         page.rows += 1;
         if is_wanted(stretch.state)
             && let Some(stopped_at) = page.add(store, &stretch)?
@@ -147,7 +147,7 @@ pub(super) fn peek_unfinished(
     sub: &Sub,
     position: u64,
 ) -> Result<Option<Peeked>, StoreError> {
-    let stretch = stretch_at(store, id, sub, position, position + 1)?;
+    let stretch = same_state_range_at(store, id, sub, position, position + 1)?;
     let chunk = if stretch.state == State::Done {
         None
     } else {
@@ -169,7 +169,7 @@ pub(super) fn peek_unfinished(
 
 /// The longest range of messages that starts at `at` and shares one state. `at` must be below
 /// `tail`.
-fn stretch_at(
+fn same_state_range_at(
     store: &impl Read,
     id: SubId,
     sub: &Sub,
@@ -235,7 +235,7 @@ impl Page {
     fn add(&mut self, store: &impl Read, stretch: &Stretch) -> Result<Option<u64>, StoreError> {
         let mut at = stretch.first;
         while at < stretch.end {
-            if !self.load(store, at)? {
+            if !self.load_chunk(store, at)? {
                 // The chunk was deleted because every subscription is done with it. Skip to the
                 // next one.
                 at =
@@ -269,7 +269,7 @@ impl Page {
 
     /// Loads the chunk that holds `position` into `self.chunk`. Returns false if the chunk was
     /// deleted.
-    fn load(&mut self, store: &impl Read, position: u64) -> Result<bool, StoreError> {
+    fn load_chunk(&mut self, store: &impl Read, position: u64) -> Result<bool, StoreError> {
         if self
             .chunk
             .as_ref()

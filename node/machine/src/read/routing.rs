@@ -118,7 +118,7 @@ pub fn reached_queues(
     for (nth, message) in (0..).zip(messages) {
         for (name, id) in walk.targets(&tx, message)?.iter() {
             if let Entry::Vacant(unknown) = has_rule.entry(id.queue) {
-                unknown.insert(super::rules::rule_of(store, *id, name)?.is_some());
+                unknown.insert(super::rules::schema_rule_of(store, *id, name)?.is_some());
             }
             if has_rule[&id.queue] {
                 let numbers = queues.entry((name.clone(), id.queue)).or_default();

@@ -39,12 +39,12 @@ pub fn rule(
         return Ok(None);
     };
     match lookup::find_queue(store, lookup::namespace(store, namespace)?, name)? {
-        Some(id) => Ok(rule_of(store, id, queue)?),
+        Some(id) => Ok(schema_rule_of(store, id, queue)?),
         None => Ok(None),
     }
 }
 
-pub(super) fn rule_of(
+pub(super) fn schema_rule_of(
     store: &impl Read,
     id: QueueId,
     name: &str,

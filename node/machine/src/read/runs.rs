@@ -208,7 +208,7 @@ fn read_details(
         stack: stack.into(),
         result: last.value,
         behind: match info.state == RunState::Queued && !info.key.is_empty() {
-            true => holder_of_key(store, found, run.position)?,
+            true => run_blocking_key(store, found, run.position)?,
             false => String::new(),
         },
         run: info,
@@ -305,7 +305,7 @@ pub(super) fn to_run_info(header: &Journal, position: u64, message: Option<&Peek
 
 /// The id of the other workflow run, if any, that blocks the run at `position` because it has the
 /// same key.
-fn holder_of_key(store: &impl Read, found: &Found, position: u64) -> Result<String, StoreError> {
+fn run_blocking_key(store: &impl Read, found: &Found, position: u64) -> Result<String, StoreError> {
     let queue = found.id.queue;
     let lane = LaneId {
         sub: found.id,

@@ -72,7 +72,7 @@ pub fn trace(
         names.insert(sub_row(store, sub)?.seat, name);
     }
     let end = key::of_queue(Table::Trace, id).end();
-    let mut at = key::trace(id, from.max(first_row_for(store, id, position)?));
+    let mut at = key::trace(id, from.max(first_trace_row_for(store, id, position)?));
     let mut found = Trace::default();
     let mut bytes = 0;
     for rows_read in 0.. {
@@ -130,7 +130,7 @@ fn to_trace_event(
 
 /// The number of the first trace row that can mention the message at `position`. Binary search
 /// works because row numbers have no gaps and the queue's next position never decreases.
-fn first_row_for(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
+fn first_trace_row_for(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
     let all = key::of_queue(Table::Trace, id);
     partition_point(
         store,

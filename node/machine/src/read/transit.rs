@@ -99,13 +99,13 @@ pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>,
 
 /// Whether this outbox to another partition still holds anything to relay.
 pub fn has_outbox(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
-    Ok(store.get(outbox)?.is_some() && !is_ignored(store, outbox)?)
+    Ok(store.get(outbox)?.is_some() && !is_moving_between_shards(store, outbox)?)
 }
 
 /// Whether a shard split is moving this outbox to another partition, so that it must not be
 /// relayed. Only some of its batches may be here, and if the later ones were relayed, their target
 /// would take the earlier ones for duplicates.
-fn is_ignored(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
+fn is_moving_between_shards(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
     Ok(Role::read(store)?.ignores(key::namespace_of_transit(outbox)?))
 }
 
@@ -126,7 +126,7 @@ pub fn waiting_from(
     let Some(row) = row::get::<Transit>(store, &place)? else {
         return Ok(Vec::new());
     };
-    if is_ignored(store, outbox)? {
+    if is_moving_between_shards(store, outbox)? {
         return Ok(Vec::new());
     }
     let queue = QueueId {
@@ -140,7 +140,7 @@ pub fn waiting_from(
     } else {
         RELAY_PARCELS_MAX
     };
-    let all = key::transit_orders(&place);
+    let all = key::outbox_batches(&place);
     let mut from = key::transit_order(&place, first);
     let mut found = Vec::new();
     while found.len() < limit
@@ -187,7 +187,7 @@ pub fn relay(
     let row::Partitioning {
         origin, defined, ..
     } = row.and_then(|row| row.partitioning).unwrap_or_default();
-    let count = match is_ignored(store, &outbox.key)? {
+    let count = match is_moving_between_shards(store, &outbox.key)? {
         true => 0,
         false => RELAY_PARCELS_MAX,
     };

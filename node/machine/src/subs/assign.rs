@@ -128,7 +128,7 @@ fn assign<S: Store>(
         };
     let first_token = sub.next_token.max(tx.numbers_from()?);
     let given = tx.sub(id)?.next_token.saturating_sub(first_token);
-    let more = stopped && has_more(tx, id, tail)?;
+    let more = stopped && may_assign_more(tx, id, tail)?;
     if more {
         tx.rows.put(&key::unassigned(given > 0, id), Bytes::new())?;
     }
@@ -139,7 +139,7 @@ fn assign<S: Store>(
 }
 
 /// Whether the subscription may have a deliverable message and a consumer with credit for it.
-fn has_more<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64) -> Result<bool, StoreError> {
+fn may_assign_more<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64) -> Result<bool, StoreError> {
     let sub = tx.sub(id)?;
     let offered = sub.returned + tail.saturating_sub(sub.cursor);
     Ok(sub.waiting > 0 && (offered > 0 || sub.settings.per_key_inflight > 1))
@@ -323,7 +323,7 @@ fn assign_to_key_holders<S: Store>(
                 .find_consumer(consumer)?
                 .is_none_or(|row| row.free_credit() == 0)
         {
-            from = key::next_of(id, consumer).end();
+            from = key::next_for_consumer(id, consumer).end();
             continue;
         }
         if !budget.has_remaining(tx) {
@@ -405,7 +405,7 @@ fn lease_available<S: Store>(
                 lease_ready(tx, id, consumer, &run, limit, budget)?.count
             }
             None => {
-                lease_new(
+                lease_never_delivered(
                     tx,
                     id,
                     consumer,
@@ -474,7 +474,7 @@ fn assign_in_total_order<S: Store>(
             }
             Some(_) => break,
             None if sub.cursor < tail => {
-                lease_new(tx, id, active, free.min(tail - sub.cursor), budget)?
+                lease_never_delivered(tx, id, active, free.min(tail - sub.cursor), budget)?
             }
             None => break,
         };
@@ -517,7 +517,7 @@ fn lease_ready<S: Store>(
 }
 
 /// Leases `count` messages that were never delivered: those from the subscription's cursor on.
-fn lease_new<S: Store>(
+fn lease_never_delivered<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     consumer: u64,

@@ -82,19 +82,19 @@ fn expire_waiting<S: Store>(
         match next {
             Some((_, last)) if last == parked => {}
             Some((first, last)) => {
-                expire_stretch(tx, sub, run, first, position, last)?;
+                expire_range(tx, sub, run, first, position, last)?;
                 next = Some((position, parked));
             }
             None => next = Some((position, parked)),
         }
     }
     match next {
-        Some((first, parked)) => expire_stretch(tx, sub, run, first, to, parked),
+        Some((first, parked)) => expire_range(tx, sub, run, first, to, parked),
         None => Ok(()),
     }
 }
 
-fn expire_stretch<S: Store>(
+fn expire_range<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,

@@ -52,7 +52,7 @@ pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result
 
 /// If a message is the only unfinished one of its key, records it as the key's next message to
 /// deliver, and returns true. The caller must then store the message as ready.
-pub(crate) fn offer_if_empty<S: Store>(
+pub(crate) fn offer_if_only_one_of_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,
@@ -68,7 +68,7 @@ pub(crate) fn offer_if_empty<S: Store>(
 /// Adds a ready message to its key's ordering state (lane). It becomes deliverable if the key has
 /// no other messages, and is queued behind them otherwise.
 pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
-    if offer_if_empty(tx, id, run.first)? {
+    if offer_if_only_one_of_key(tx, id, run.first)? {
         return runs::place(
             tx,
             id.sub,

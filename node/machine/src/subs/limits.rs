@@ -172,10 +172,14 @@ pub(super) fn update_tenant_counts<S: Store>(
         tenant.leased = by(tenant.leased, run.count);
     }
     tx.tenants.insert((id, run.tenant));
-    store(tx, &place, &tenant)
+    store_tenant(tx, &place, &tenant)
 }
 
-fn store<S: Store>(tx: &mut Tx<'_, S>, place: &Key, tenant: &Tenant) -> Result<(), StoreError> {
+fn store_tenant<S: Store>(
+    tx: &mut Tx<'_, S>,
+    place: &Key,
+    tenant: &Tenant,
+) -> Result<(), StoreError> {
     if *tenant == Tenant::default() {
         tx.rows.delete(place)
     } else {
@@ -213,7 +217,7 @@ pub(super) fn unthrottle_tenants<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), Sto
             tx.rows
                 .put(&key::unthrottled(id, &next), row::of_u64(number))?;
         }
-        store(tx, &place, &Tenant { next, ..tenant })?;
+        store_tenant(tx, &place, &Tenant { next, ..tenant })?;
     }
     Ok(())
 }

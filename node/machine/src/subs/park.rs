@@ -88,7 +88,7 @@ pub(crate) fn park<S: Store>(
 
 /// Removes the parked or blocked messages `from..to` from the subscription's rows, counters and
 /// per-key state.
-fn take<S: Store>(
+fn take_parked<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -115,7 +115,7 @@ pub(crate) fn redrive<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<u64, StoreError> {
-    let part = take(tx, sub, run, from, to)?;
+    let part = take_parked(tx, sub, run, from, to)?;
     trace::record(tx, sub, &part, EventKind::Redriven, "")?;
     let mut freed = part.count;
     let mut keys = BTreeSet::new();
@@ -150,7 +150,7 @@ pub(crate) fn discard<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<(), StoreError> {
-    let part = take(tx, sub, run, from, to)?;
+    let part = take_parked(tx, sub, run, from, to)?;
     complete(tx, sub, &part, Why::Discarded)
 }
 

@@ -203,7 +203,7 @@ pub(crate) fn trim_after_publish<S: Store>(
             continue;
         }
         let until = tx.row_limit(0);
-        if let (dropped, false) = trim(tx, id, published, until)? {
+        if let (dropped, false) = drop_over_limit(tx, id, published, until)? {
             let tail = tx.queue(queue)?.next_position;
             tx.record_step(Kind::Trimmed, id, tail, dropped);
         }
@@ -259,7 +259,7 @@ pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError
         tx.rows.remove(&Key::read(&row)?, &value)?;
         let id = key::Fields::of(&row).sub()?;
         if tx.find_sub(id)?.is_some() {
-            let (dropped, _) = trim(tx, id, 1, until)?;
+            let (dropped, _) = drop_over_limit(tx, id, 1, until)?;
             tx.record_step(Kind::Trimmed, id, 0, dropped);
         }
     }
@@ -269,7 +269,7 @@ pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError
 /// Drops ready messages while the subscription is over its limit: `at_least` regardless of the
 /// budget, then more until the entry has touched `until` rows. Returns how many it dropped, and
 /// whether the subscription is now within its limit.
-fn trim<S: Store>(
+fn drop_over_limit<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     at_least: u64,

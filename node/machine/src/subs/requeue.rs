@@ -73,7 +73,7 @@ pub(crate) fn fail<S: Store>(
     {
         failures::record(tx, sub, &mut part, "lease expired")?;
     }
-    exhaust(tx, sub, part, behind)
+    apply_exhausted_policy(tx, sub, part, behind)
 }
 
 /// Requeues the messages of a consumer that died or was cut off, without counting an attempt. A
@@ -91,11 +91,11 @@ pub(crate) fn handle_death<S: Store>(
     part.deaths = part.deaths.saturating_add(1);
     match part.deaths < tx.sub(sub)?.settings.max_deaths {
         true => requeue_or_expire(tx, sub, part, State::Ready, behind),
-        false => exhaust(tx, sub, part, behind),
+        false => apply_exhausted_policy(tx, sub, part, behind),
     }
 }
 
-fn exhaust<S: Store>(
+fn apply_exhausted_policy<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     part: Run,

@@ -35,7 +35,11 @@ pub(crate) fn retains_chunk<S: Store>(
     if !retain.has_bounds() || retain.has_age_size_or_count_limit() && chunk.first < row.kept_from {
         return Ok(false);
     }
-    Ok(!retain.latest_per_key || tx.rows.get(&key::latest_in(queue, chunk.first))?.is_some())
+    Ok(!retain.latest_per_key
+        || tx
+            .rows
+            .get(&key::latest_count_in_chunk(queue, chunk.first))?
+            .is_some())
 }
 
 /// Whether a chunk is outside the retention limit on size or count, or outside the age limit at
@@ -164,7 +168,7 @@ fn count_latest<S: Store>(
     first: u64,
     more: i32,
 ) -> Result<(), StoreError> {
-    let key = key::latest_in(queue, first);
+    let key = key::latest_count_in_chunk(queue, first);
     let old = row::get_u32(&tx.rows, &key)?.unwrap_or(0);
     match (old, old.saturating_add_signed(more)) {
         (0, 0) => Ok(()),
@@ -183,7 +187,7 @@ pub(crate) fn unindex_latest<S: Store>(
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
-    let key = key::latest_in(queue, chunk.first);
+    let key = key::latest_count_in_chunk(queue, chunk.first);
     let Some(count) = (if chunk.has_key_hashes() {
         tx.rows.get(&key)?
     } else {

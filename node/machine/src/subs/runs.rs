@@ -317,12 +317,12 @@ pub(crate) fn first_ready(
     } else {
         key::ready_run(sub, 0, from)
     };
-    ready_within(rows, sub, &start, &key::of_sub(Table::ReadyRun, sub).end())
+    first_run_in_index_range(rows, sub, &start, &key::of_sub(Table::ReadyRun, sub).end())
 }
 
 /// The first ready range of suspected poison messages. Not used in order `total`.
 pub(crate) fn first_suspect(rows: &impl Read, sub: SubId) -> Result<Option<Run>, StoreError> {
-    ready_within(
+    first_run_in_index_range(
         rows,
         sub,
         &key::of_sub(Table::ReadyRun, sub),
@@ -330,7 +330,7 @@ pub(crate) fn first_suspect(rows: &impl Read, sub: SubId) -> Result<Option<Run>,
     )
 }
 
-fn ready_within(
+fn first_run_in_index_range(
     rows: &impl Read,
     sub: SubId,
     from: &Key,

@@ -184,10 +184,10 @@ fn scan_range<S: Store>(
         };
         match &mut next {
             Some(last) if last.can_merge_with(&run) && last.end() == position => last.count += 1,
-            _ => place_scanned(tx, id, next.replace(run))?,
+            _ => store_scanned_run(tx, id, next.replace(run))?,
         }
     }
-    place_scanned(tx, id, next)?;
+    store_scanned_run(tx, id, next)?;
     let gone: Vec<(Run, Why)> = gone
         .into_iter()
         .map(|(position, why)| (Run::fresh(position, 1, State::Ready), why))
@@ -195,7 +195,7 @@ fn scan_range<S: Store>(
     complete_all(tx, id, &gone)
 }
 
-fn place_scanned<S: Store>(
+fn store_scanned_run<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     run: Option<Run>,
@@ -248,7 +248,8 @@ pub(crate) fn make_ready<S: Store>(
     let mut from = run.first;
     for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
         if tx.version >= BATCHED
-            && (lane == 0 || lanes::offer_if_empty(tx, LaneId { sub: id, lane }, position)?)
+            && (lane == 0
+                || lanes::offer_if_only_one_of_key(tx, LaneId { sub: id, lane }, position)?)
         {
             tx.rows.charge_rows(LANE_ROWS);
             continue;
@@ -268,7 +269,7 @@ pub(crate) fn make_ready<S: Store>(
 /// otherwise stall deliveries for all after it.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_pending_scans();
-    let turn = key::scan_turn();
+    let turn = key::next_sub_to_scan();
     let mut next = None;
     if let Some(from) = tx.rows.get(&turn)? {
         tx.rows.delete(&turn)?;
@@ -306,7 +307,7 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
         let chunk = chunk::at_or_after(&tx.rows, id.queue, from)?;
         let Some(chunk) = chunk else {
             let tail = tx.queue(id.queue)?.next_position;
-            skip(tx, id, from, tail)?;
+            skip_missing_positions(tx, id, from, tail)?;
             tx.sub(id)?.unseen_from = 0;
             tx.rows.delete(&key::pending_scan(id))?;
             return Ok((first, tail));
@@ -315,7 +316,7 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
             tx.rows.delete(&key::pending_scan(id))?;
             break;
         }
-        skip(tx, id, from, chunk.first)?;
+        skip_missing_positions(tx, id, from, chunk.first)?;
         from = scan_old_chunk(tx, id, &chunk, from.max(chunk.first))?;
         if from == tx.queue(id.queue)?.next_position {
             tx.sub(id)?.unseen_from = 0;
@@ -368,7 +369,12 @@ fn scan_old_chunk<S: Store>(
 }
 
 /// Advances the cursor over `from..to`, where no messages are stored.
-fn skip<S: Store>(tx: &mut Tx<'_, S>, id: SubId, from: u64, to: u64) -> Result<(), StoreError> {
+fn skip_missing_positions<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    from: u64,
+    to: u64,
+) -> Result<(), StoreError> {
     if from < to {
         move_tail_to_run(tx, id, from)?;
         tx.sub(id)?.cursor = to;

@@ -28,7 +28,7 @@ pub(crate) fn begin<S: Store>(
     consumer: u64,
     died: bool,
 ) -> Result<(), StoreError> {
-    if let Some(next) = release(tx, sub, consumer, died)? {
+    if let Some(next) = release_leases(tx, sub, consumer, died)? {
         if planted(Bug::RestOfSessionForgotten) {
             return Ok(());
         }
@@ -56,7 +56,7 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
         let consumer = fields.u64()?;
         let sub = fields.sub()?;
         let next = if tx.find_sub(sub)?.is_some() {
-            release(tx, sub, consumer, how == DIED)?
+            release_leases(tx, sub, consumer, how == DIED)?
         } else {
             None
         };
@@ -70,7 +70,7 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
 
 /// Releases a consumer's leases within the work budget. Returns the first position that the
 /// consumer still holds.
-fn release<S: Store>(
+fn release_leases<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     consumer: u64,

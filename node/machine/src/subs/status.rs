@@ -123,7 +123,7 @@ pub(super) fn finish<S: Store>(
             result: Bytes::new(),
         };
         let place = status_key(tx, sub, id)?;
-        put(tx, &place, &status)?;
+        put_status(tx, &place, &status)?;
         tx.effects.push(Effect::StatusChanged { id: id as u64 });
     }
     Ok(())
@@ -153,7 +153,7 @@ pub(crate) fn set_result<S: Store>(
     quotas::check_bytes(tx.namespace(sub.queue.namespace)?, result.len() as u64)?;
     let place = status_key(tx, sub, id)?;
     let status = row::get(&tx.rows, &place)?.unwrap_or_default();
-    Ok(put(
+    Ok(put_status(
         tx,
         &place,
         &Status {
@@ -173,7 +173,7 @@ pub(crate) fn set_relayed<S: Store>(
 ) -> Result<(), StoreError> {
     let place = status_key(tx, sub, id)?;
     match row::get(&tx.rows, &place)? {
-        Some(status) => put(
+        Some(status) => put_status(
             tx,
             &place,
             &Status {
@@ -227,7 +227,11 @@ fn status_key<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, id: u128) -> Result<Key,
     ))
 }
 
-fn put<S: Store>(tx: &mut Tx<'_, S>, place: &Key, status: &Status) -> Result<(), StoreError> {
+fn put_status<S: Store>(
+    tx: &mut Tx<'_, S>,
+    place: &Key,
+    status: &Status,
+) -> Result<(), StoreError> {
     remove(tx, place)?;
     let value: Bytes = status.encode_to_vec().into();
     update_byte_counts(tx, place, &value, u64::saturating_add)?;

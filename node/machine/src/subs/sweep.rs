@@ -117,11 +117,11 @@ fn evict_superseded_chunk<S: Store>(
             let to = from
                 .saturating_add(tx.queue_message_budget(queue)?)
                 .min(chunk.end());
-            drop_everywhere(tx, queue, from, to)?;
+            drop_from_all_subs(tx, queue, from, to)?;
             from = to;
         }
     }
-    evict(tx, queue, chunk).map(|()| None)
+    evict_chunk(tx, queue, chunk).map(|()| None)
 }
 
 /// Handles the timer for the oldest chunk's age limit. Returns the range of positions that it
@@ -140,7 +140,7 @@ pub(crate) fn handle_age_timer<S: Store>(
     let from = found.kept_from;
     let to = match chunk::from(&tx.rows, queue, from)? {
         Some(chunk) if is_chunk_outside_limits(tx, queue, &chunk, time_ms)? => {
-            evict_part(tx, queue, &chunk)?
+            evict_chunk_within_budget(tx, queue, &chunk)?
         }
         _ => from,
     };
@@ -170,7 +170,7 @@ fn is_chunk_outside_limits<S: Store>(
 
 /// Evicts a chunk that is outside the retention limits, or as much of it as the work budget allows.
 /// Returns where it stopped.
-fn evict_part<S: Store>(
+fn evict_chunk_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
@@ -183,7 +183,7 @@ fn evict_part<S: Store>(
         if to < chunk.end() {
             // Drop only these messages for now. The start of the retained range advances past the
             // chunk once all of its messages are dropped.
-            drop_everywhere(tx, queue, from, to)?;
+            drop_from_all_subs(tx, queue, from, to)?;
             return Ok(to);
         }
     }
@@ -191,7 +191,7 @@ fn evict_part<S: Store>(
         size::subtract(tx.queue(queue)?, chunk, &info);
     }
     tx.queue(queue)?.advance_retention_start(chunk.end());
-    evict(tx, queue, chunk)?;
+    evict_chunk(tx, queue, chunk)?;
     Ok(chunk.end())
 }
 
@@ -225,7 +225,7 @@ fn first_unfinished<S: Store>(
 
 /// Enforces retention after compaction has split a chunk. The first parts may be outside the
 /// retention limits, even though the whole chunk was not.
-pub(crate) fn after_split<S: Store>(
+pub(crate) fn enforce_retention_after_split<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     whole: &Chunk,
@@ -284,7 +284,7 @@ pub(crate) fn sweep<S: Store>(
         if retain.has_age_size_or_count_limit()
             && is_chunk_outside_limits(tx, queue, &chunk, now_ms)?
         {
-            if !evict_whole(tx, queue, &chunk, until)? {
+            if !evict_whole_chunk(tx, queue, &chunk, until)? {
                 return Ok(false);
             }
             *at = Some(next);
@@ -328,7 +328,7 @@ fn evict_oldest<S: Store>(
         if !is_chunk_outside_limits(tx, queue, &chunk, time_ms)? {
             return Ok(true);
         }
-        if !evict_whole(tx, queue, &chunk, until)? {
+        if !evict_whole_chunk(tx, queue, &chunk, until)? {
             return Ok(false);
         }
     }
@@ -337,13 +337,13 @@ fn evict_oldest<S: Store>(
 
 /// Evicts a chunk that is outside the retention limits. Returns false if the work budget ran out
 /// first.
-fn evict_whole<S: Store>(
+fn evict_whole_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
     until: u64,
 ) -> Result<bool, StoreError> {
-    while evict_part(tx, queue, chunk)? < chunk.end() {
+    while evict_chunk_within_budget(tx, queue, chunk)? < chunk.end() {
         if tx.rows.touched() >= until {
             return Ok(false);
         }
@@ -391,9 +391,13 @@ fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Sto
 
 /// Deletes a chunk that is outside the retention limits, unless `until_done` is set and it has
 /// unfinished messages.
-fn evict<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+fn evict_chunk<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
     if !tx.queue(queue)?.settings.retain.until_done {
-        drop_everywhere(tx, queue, chunk.first, chunk.end())?;
+        drop_from_all_subs(tx, queue, chunk.first, chunk.end())?;
     } else if !chunks::is_deletable(tx, queue, chunk)? {
         return Ok(());
     }
@@ -421,7 +425,7 @@ fn drop_superseded<S: Store>(
             let to = from
                 .saturating_add(tx.queue_message_budget(queue)?)
                 .min(last + 1);
-            drop_everywhere(tx, queue, from, to)?;
+            drop_from_all_subs(tx, queue, from, to)?;
             from = to;
         }
     }
@@ -430,7 +434,7 @@ fn drop_superseded<S: Store>(
 
 /// Drops the messages `from..to` from every subscription that has scanned them, whatever their
 /// state.
-fn drop_everywhere<S: Store>(
+fn drop_from_all_subs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     from: u64,
@@ -441,13 +445,13 @@ fn drop_everywhere<S: Store>(
             queue,
             sub: tx.queue(queue)?.subs[at],
         };
-        drop_stretch(tx, sub, from, to)?;
+        drop_from_sub(tx, sub, from, to)?;
     }
     Ok(())
 }
 
 /// Drops the messages `from..to` from one subscription, as far as it has scanned them.
-fn drop_stretch<S: Store>(
+fn drop_from_sub<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     from: u64,

@@ -46,25 +46,28 @@ pub(super) fn assign_within_limits<S: Store>(
             return Ok(true);
         }
         let tenant = if run.tenant == 0 {
-            tenants.at(&tx.rows, run.first)?
+            tenants.tenant_at(&tx.rows, run.first)?
         } else {
             run.tenant
         };
         if !is_whole && limits::reached_limit(&tx.rows, id, &sub, tenant)?.is_some() {
             let mut end = run.first + 1;
             let limit = run.end().min(run.first + budget.count(tx, 1));
-            while end < limit && budget.has_remaining(tx) && tenants.at(&tx.rows, end)? == tenant {
+            while end < limit
+                && budget.has_remaining(tx)
+                && tenants.tenant_at(&tx.rows, end)? == tenant
+            {
                 tx.rows.charge_rows(1);
                 end += 1;
             }
-            let part = take(tx, id, &run, end)?;
+            let part = take_from_ready_run(tx, id, &run, end)?;
             runs::place(tx, id, Run { tenant, ..part })?;
             budget.none_yet = false;
         } else {
             let Some(consumer) = next_consumer(tx, id, &sub, &run)? else {
                 return Ok(false);
             };
-            let part = take(tx, id, &run, run.first + 1)?;
+            let part = take_from_ready_run(tx, id, &run, run.first + 1)?;
             limits::take_token(tx, id, tenant)?;
             lease(
                 tx,
@@ -143,7 +146,12 @@ fn load_run(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> 
 
 /// Removes and returns the messages below the position `end` from a range of ready messages that
 /// [`next_ready_run`] returned.
-fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<Run, StoreError> {
+fn take_from_ready_run<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    run: &Run,
+    end: u64,
+) -> Result<Run, StoreError> {
     if run.first < tx.sub(id)?.cursor {
         return runs::take(tx, id, run, run.first, end);
     }
@@ -215,7 +223,7 @@ impl Tenants {
         })
     }
 
-    fn at(&mut self, rows: &impl Read, position: u64) -> Result<u64, StoreError> {
+    fn tenant_at(&mut self, rows: &impl Read, position: u64) -> Result<u64, StoreError> {
         if self.header.is_empty() {
             return Ok(WHOLE_SUBSCRIPTION);
         }

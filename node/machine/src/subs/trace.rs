@@ -117,12 +117,12 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             bytes += event.encoded_len();
             part.push(event);
             if bytes >= TRACE_ROW_BYTES {
-                put(tx, queue, std::mem::take(&mut part))?;
+                put_trace_row(tx, queue, std::mem::take(&mut part))?;
                 bytes = 0;
             }
         }
         if !part.is_empty() {
-            put(tx, queue, part)?;
+            put_trace_row(tx, queue, part)?;
         }
         // The work budget may not suffice to trim every queue's trace to its size limit, so leave
         // the rest to ticks.
@@ -133,7 +133,11 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn put<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, events: Vec<Event>) -> Result<(), StoreError> {
+fn put_trace_row<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    events: Vec<Event>,
+) -> Result<(), StoreError> {
     let time_ms = tx.now_ms;
     let queue = tx.queue(id)?;
     let row = Traced {

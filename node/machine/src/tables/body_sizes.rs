@@ -45,7 +45,7 @@ impl Sizes {
     }
 
     /// The total size of the queue's message bodies before a position.
-    fn before(&self, position: u64) -> u64 {
+    fn total_before(&self, position: u64) -> u64 {
         let own = match (position.clamp(self.first, self.end()) - self.first) as usize {
             0 => 0,
             count => (&self.row[HEAD_BYTES + (count - 1) * TOTAL_BYTES..]).get_u32(),
@@ -68,7 +68,7 @@ pub(crate) fn total(
         return Ok(0);
     };
     if last.first <= from {
-        return Ok(last.before(to) - last.before(from));
+        return Ok(last.total_before(to) - last.total_before(from));
     }
     let start = key::body_sizes(queue, from);
     let first = match Sizes::of(rows.last(&all, &start)?)?.filter(|row| row.end() > from) {
@@ -76,6 +76,6 @@ pub(crate) fn total(
         holding => holding,
     };
     Ok(last
-        .before(to)
-        .saturating_sub(first.map_or(0, |first| first.before(from))))
+        .total_before(to)
+        .saturating_sub(first.map_or(0, |first| first.total_before(from))))
 }

@@ -101,7 +101,7 @@ fn head_bytes(row: &[u8]) -> Option<usize> {
         (bits & COMPRESSED != 0, END_BYTES),
     ];
     Some(
-        saved_offset(row[0])
+        saved_before_offset(row[0])
             + optional
                 .iter()
                 .filter(|(has, _)| *has)
@@ -110,7 +110,7 @@ fn head_bytes(row: &[u8]) -> Option<usize> {
     )
 }
 
-fn saved_offset(flags: u8) -> usize {
+fn saved_before_offset(flags: u8) -> usize {
     HEAD_BYTES
         + if flags & SAME_EXPIRY == 0 {
             0
@@ -252,7 +252,7 @@ impl Chunk {
             .compressed_bytes()
             .map_or(0, |stored| size.saturating_sub(stored));
         let before = if has_saved {
-            self.u64_at(saved_offset(self.row[0]))
+            self.u64_at(saved_before_offset(self.row[0]))
         } else {
             0
         };
@@ -282,7 +282,7 @@ impl Chunk {
     }
 
     /// The row offset of a message's value in an optional array, if the chunk has that array.
-    fn column(&self, wanted: u32, position: u64) -> Option<usize> {
+    fn column_offset(&self, wanted: u32, position: u64) -> Option<usize> {
         let index = usize::try_from(position.checked_sub(self.first)?)
             .ok()
             .filter(|index| *index < self.count)?;
@@ -299,12 +299,13 @@ impl Chunk {
 
     /// The hash of a message's key; 0 if it has none.
     pub(crate) fn lane(&self, position: u64) -> u64 {
-        self.column(KEYED, position).map_or(0, |at| self.u64_at(at))
+        self.column_offset(KEYED, position)
+            .map_or(0, |at| self.u64_at(at))
     }
 
     /// When a delayed message becomes deliverable.
     pub(crate) fn due_ms(&self, position: u64) -> u64 {
-        self.column(DELAYED, position)
+        self.column_offset(DELAYED, position)
             .map_or_else(|| self.published_at_ms(), |at| self.u64_at(at))
     }
 
@@ -313,12 +314,12 @@ impl Chunk {
         if self.row[0] & SAME_EXPIRY != 0 {
             return self.u64_at(HEAD_BYTES);
         }
-        self.column(EXPIRES, position)
+        self.column_offset(EXPIRES, position)
             .map_or(0, |at| self.u64_at(at))
     }
 
     pub(crate) fn priority(&self, position: u64) -> u8 {
-        self.column(PRIORITISED, position)
+        self.column_offset(PRIORITISED, position)
             .map_or(0, |at| self.row[at])
     }
 
@@ -335,7 +336,7 @@ impl Chunk {
             0..0
         };
         positions.filter_map(|position| {
-            let id = self.hash_at(self.column(IDENTIFIED, position)?);
+            let id = self.hash_at(self.column_offset(IDENTIFIED, position)?);
             (id != 0).then_some((position, id))
         })
     }
@@ -350,7 +351,7 @@ impl Chunk {
 
     /// The 128-bit hash of a message's key, if the queue retains the latest message per key.
     pub(crate) fn key_hash(&self, position: u64) -> Option<u128> {
-        self.column(KEY_HASHES.into(), position)
+        self.column_offset(KEY_HASHES.into(), position)
             .map(|at| self.hash_at(at))
     }
 
@@ -364,7 +365,7 @@ impl Chunk {
     pub(crate) fn with_times(&self, position: u64, due_ms: u64, expires_ms: u64) -> Bytes {
         let mut row = BytesMut::from(&self.row[..]);
         for (flag, time) in [(DELAYED, due_ms), (EXPIRES, expires_ms)] {
-            if let Some(at) = self.column(flag, position) {
+            if let Some(at) = self.column_offset(flag, position) {
                 row[at..at + TIME_BYTES].copy_from_slice(&time.to_be_bytes());
             }
         }

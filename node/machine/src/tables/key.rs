@@ -339,7 +339,7 @@ pub(crate) fn next(id: SubId, consumer: u64, position: u64) -> Key {
     Key::table(Table::Next).sub(id).u64(consumer).u64(position)
 }
 
-pub(crate) fn next_of(id: SubId, consumer: u64) -> Key {
+pub(crate) fn next_for_consumer(id: SubId, consumer: u64) -> Key {
     Key::table(Table::Next).sub(id).u64(consumer)
 }
 
@@ -357,7 +357,7 @@ pub(crate) fn pending_scan(id: SubId) -> Key {
 
 /// The row that records which subscription the next tick scans first, among those with unscanned
 /// messages (see [`pending_scan`]).
-pub(crate) fn scan_turn() -> Key {
+pub(crate) fn next_sub_to_scan() -> Key {
     Key::table(Table::Meta).u8(7)
 }
 
@@ -375,7 +375,7 @@ pub(crate) fn latest(id: QueueId, hash: u128) -> Key {
     Key::table(Table::Latest).queue(id).u128(hash)
 }
 
-pub(crate) fn latest_in(id: QueueId, first_position: u64) -> Key {
+pub(crate) fn latest_count_in_chunk(id: QueueId, first_position: u64) -> Key {
     Key::table(Table::LatestIn).queue(id).u64(first_position)
 }
 

@@ -34,10 +34,10 @@ enum Rule {
     Lookup(fn(&dyn Read, &[u8], Bytes) -> Result<RowOwner, StoreError>),
 }
 
-fn rule_of(table: Table) -> Rule {
+fn ownership_rule_of(table: Table) -> Rule {
     use Rule::{Lookup, Prefix, Shard};
     use Table as T;
-    fn owned(namespace: u32) -> Result<RowOwner, StoreError> {
+    fn owned_by_namespace(namespace: u32) -> Result<RowOwner, StoreError> {
         Ok(RowOwner::Namespace(namespace))
     }
     match table {
@@ -60,10 +60,16 @@ fn rule_of(table: Table) -> Rule {
         T::BindingCount => Lookup(|_, key, _| namespace_at(key, 2)),
         T::NamespaceName => Lookup(|_, _, value| namespace_at(&value, 0)),
         T::Parcel => Lookup(|_, key, it| namespace_at(&decode::<StoredParcel>(key, it)?.outbox, 1)),
-        T::Consumer => Lookup(|_, key, value| owned(decode::<Consumer>(key, value)?.namespace)),
-        T::Producer => Lookup(|_, key, value| owned(decode::<Producer>(key, value)?.namespace)),
-        T::Job => Lookup(|_, key, value| owned(decode::<Job>(key, value)?.namespace)),
-        T::Pending => Lookup(|_, key, value| owned(decode::<Unsent>(key, value)?.namespace)),
+        T::Consumer => {
+            Lookup(|_, key, value| owned_by_namespace(decode::<Consumer>(key, value)?.namespace))
+        }
+        T::Producer => {
+            Lookup(|_, key, value| owned_by_namespace(decode::<Producer>(key, value)?.namespace))
+        }
+        T::Job => Lookup(|_, key, value| owned_by_namespace(decode::<Job>(key, value)?.namespace)),
+        T::Pending => {
+            Lookup(|_, key, value| owned_by_namespace(decode::<Unsent>(key, value)?.namespace))
+        }
         T::ProducerRun | T::Receipt => Lookup(|store, key, _| producer_owner(store, key, 1)),
         T::Deadline => Lookup(|store, key, _| timer_owner(store, key)),
         T::Garbage => Lookup(|_, key, value| garbage_owner(key, value)),
@@ -71,7 +77,9 @@ fn rule_of(table: Table) -> Rule {
 }
 
 fn rule_of_key(key: &[u8]) -> Option<Rule> {
-    Table::try_from(i32::from(*key.first()?)).ok().map(rule_of)
+    Table::try_from(i32::from(*key.first()?))
+        .ok()
+        .map(ownership_rule_of)
 }
 
 /// Finds the owner of a row of `store`.
@@ -179,7 +187,7 @@ fn timer_owner(store: &dyn Read, key: &[u8]) -> Result<RowOwner, StoreError> {
         Due::Outbox => namespace_at(&key::of_deadline_outbox(key)?.1, 1),
         Due::IdleProducer => producer_owner(store, key, FIELDS),
         Due::Job => {
-            let job = key::job(u64::from_be_bytes(field(key, FIELDS)?));
+            let job = key::job(u64::from_be_bytes(bytes_at(key, FIELDS)?));
             row_owner(store, &job)
         }
     }
@@ -201,7 +209,7 @@ fn garbage_owner(key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
 
 /// Finds the namespace of the producer session whose id is at `offset` in `key`.
 fn producer_owner(store: &dyn Read, key: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
-    let producer = u64::from_be_bytes(field(key, offset)?);
+    let producer = u64::from_be_bytes(bytes_at(key, offset)?);
     row_owner(store, &key::producer(producer))
 }
 
@@ -213,10 +221,10 @@ pub(crate) fn row_owner(store: &dyn Read, key: &Key) -> Result<RowOwner, StoreEr
 
 /// Parses the namespace id at `offset` in `bytes`, as the owner of a row.
 fn namespace_at(bytes: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
-    field(bytes, offset).map(|id| RowOwner::Namespace(u32::from_be_bytes(id)))
+    bytes_at(bytes, offset).map(|id| RowOwner::Namespace(u32::from_be_bytes(id)))
 }
 
-fn field<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], StoreError> {
+fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], StoreError> {
     let found = bytes.get(offset..).and_then(<[u8]>::first_chunk);
     found.copied().ok_or_else(|| unknown_owner_error(bytes))
 }

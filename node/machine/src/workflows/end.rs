@@ -67,7 +67,8 @@ pub(crate) fn end<S: Store>(
     let has_timer = workflow.expiry_ms != 0;
     let by_id = key::finished_id(id.queue, id_of(&header.id));
     tx.rows.put(&by_id, row::of_u64(id.position))?;
-    tx.rows.insert(&index_row(id, header), Bytes::new())?;
+    tx.rows
+        .insert(&finished_run_key(id, header), Bytes::new())?;
     if header.unread > 0 {
         cleanup::schedule(tx, id, 0)?;
     }
@@ -86,16 +87,16 @@ pub(crate) fn restart_retention<S: Store>(
     journal: &mut OpenJournal,
 ) -> Result<(), StoreError> {
     tx.rows
-        .remove(&index_row(journal.id, &journal.header), &[])?;
+        .remove(&finished_run_key(journal.id, &journal.header), &[])?;
     journal.header.ended_ms = tx.now_ms;
     tx.rows
-        .insert(&index_row(journal.id, &journal.header), Bytes::new())?;
+        .insert(&finished_run_key(journal.id, &journal.header), Bytes::new())?;
     set_timer(tx, journal.id.queue)
 }
 
 /// The key of a workflow run's row in the index of finished runs,
 /// [`crate::tables::Table::FinishedRun`].
-pub(crate) fn index_row(id: RunId, header: &Journal) -> Key {
+pub(crate) fn finished_run_key(id: RunId, header: &Journal) -> Key {
     let section = header.finished().map_or(0, RunState::section);
     key::finished_run(id, section, !header.ended_ms)
 }
@@ -124,13 +125,14 @@ pub(crate) fn set_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<
     let due_ms = oldest.map_or(0, |(ended_ms, _)| ended_ms.saturating_add(keep_ms));
     let before_ms = std::mem::replace(&mut state(tx, queue)?.expiry_ms, due_ms);
     if before_ms != 0 {
-        tx.rows.remove(&key::deadline_runs(before_ms, queue), &[])?;
+        tx.rows
+            .remove(&key::deadline_finished_runs(before_ms, queue), &[])?;
     }
     match due_ms {
         0 => Ok(()),
         _ => tx
             .rows
-            .insert(&key::deadline_runs(due_ms, queue), Bytes::new()),
+            .insert(&key::deadline_finished_runs(due_ms, queue), Bytes::new()),
     }
 }
 
@@ -157,7 +159,7 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
         return journal.save(tx);
     }
     let header = &mut journal.header;
-    tx.rows.remove(&index_row(id, header), &[])?;
+    tx.rows.remove(&finished_run_key(id, header), &[])?;
     let by_id = key::finished_id(queue, id_of(&header.id));
     if row::get_u64(&tx.rows, &by_id)? == Some(position) {
         tx.rows.delete(&by_id)?;
@@ -170,15 +172,15 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     set_timer(tx, queue)
 }
 
-/// When a workflow is deleted, removes its state outside the workflow tables. A later sweep deletes
-/// the rest.
+/// When a workflow is deleted, removes its expiry timer and subtracts its journals from the
+/// namespace's byte count. A later sweep deletes its rows.
 pub(crate) fn on_deletion<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let Some(workflow) = tx.queue(queue)?.workflow.take() else {
         return Ok(());
     };
     if workflow.expiry_ms != 0 {
         tx.rows
-            .remove(&key::deadline_runs(workflow.expiry_ms, queue), &[])?;
+            .remove(&key::deadline_finished_runs(workflow.expiry_ms, queue), &[])?;
     }
     let counts = tx.namespace(queue.namespace)?;
     counts.journal_bytes = counts.journal_bytes.saturating_sub(workflow.stored_bytes);

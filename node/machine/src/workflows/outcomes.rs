@@ -55,7 +55,7 @@ fn step_identity(address: &ReturnAddress) -> [&str; 3] {
 
 /// Hashes the names that identify a workflow step, separated by NUL, which no name contains. Never
 /// returns 0.
-fn hash_of(address: &ReturnAddress) -> u64 {
+fn step_hash_of(address: &ReturnAddress) -> u64 {
     (id_of(&step_identity(address).join("\0")) as u64).max(1)
 }
 
@@ -70,7 +70,7 @@ pub(super) fn parent_step_hash<S: Store>(
         return Ok(0);
     }
     let address = row::get(&tx.rows, &key::return_address(sub, run.position))?;
-    Ok(address.as_ref().map_or(0, hash_of))
+    Ok(address.as_ref().map_or(0, step_hash_of))
 }
 
 fn is_finished<S: Store>(
@@ -135,11 +135,11 @@ pub(crate) fn on_duplicate<S: Store>(
         queue: sub.queue,
         position,
     };
-    match journal::header(&tx.rows, id)?.filter(|it| it.called_by == hash_of(&address)) {
+    match journal::header(&tx.rows, id)?.filter(|it| it.called_by == step_hash_of(&address)) {
         Some(child) => {
             let last = row::get(&tx.rows, &key::journal_entry(id, child.last))?;
             let report = Report::of_run(&last.unwrap_or_default());
-            enqueue(tx, with_report(address, report))?;
+            enqueue_outcome(tx, outcome_from_report(address, report))?;
         }
         None => report_step_failure(tx, address, "its id is in use by another message or run")?,
     }
@@ -163,7 +163,7 @@ impl Report {
     }
 }
 
-fn with_report(mut address: ReturnAddress, report: Report) -> StepOutcome {
+fn outcome_from_report(mut address: ReturnAddress, report: Report) -> StepOutcome {
     let entry = &mut address.entry;
     match report {
         Report::Result(value) => {
@@ -190,7 +190,7 @@ pub(crate) fn report<S: Store>(
     if tx.sub(sub)?.return_addresses > 0
         && let Some(address) = row::get(&tx.rows, &place)?
     {
-        tx.put_message(&place, &with_report(address, report()))?;
+        tx.put_message(&place, &outcome_from_report(address, report()))?;
         return Ok(true);
     }
     Ok(false)
@@ -213,11 +213,14 @@ pub(crate) fn on_completion<S: Store>(
         let address: ReturnAddress = row::decode(&place, value)?;
         let what = match why {
             Why::Acknowledged if address.entry.kind() != EntryKind::Unspecified => {
-                enqueue(tx, address)?;
+                enqueue_outcome(tx, address)?;
                 continue;
             }
             Why::Acknowledged => {
-                enqueue(tx, with_report(address, Report::Result(Bytes::new())))?;
+                enqueue_outcome(
+                    tx,
+                    outcome_from_report(address, Report::Result(Bytes::new())),
+                )?;
                 continue;
             }
             // The step's handler is still running and may succeed, so report the step as missing
@@ -253,7 +256,7 @@ pub(crate) fn on_loss<S: Store>(
     mut address: ReturnAddress,
 ) -> Result<(), StoreError> {
     address.entry.set_kind(EntryKind::Missing);
-    enqueue(tx, address)
+    enqueue_outcome(tx, address)
 }
 
 /// After a subscription gets a new internal id, moves the records of which workflow runs wait for
@@ -282,13 +285,13 @@ fn report_step_failure<S: Store>(
     address: ReturnAddress,
     error: &str,
 ) -> Result<(), StoreError> {
-    enqueue(
+    enqueue_outcome(
         tx,
-        with_report(address, Report::Failure(cut_reason(error).into())),
+        outcome_from_report(address, Report::Failure(cut_reason(error).into())),
     )
 }
 
-fn enqueue<S: Store>(tx: &mut Tx<'_, S>, outcome: StepOutcome) -> Result<(), StoreError> {
+fn enqueue_outcome<S: Store>(tx: &mut Tx<'_, S>, outcome: StepOutcome) -> Result<(), StoreError> {
     let all = key::all_undelivered_outcomes();
     let last = tx.rows.last(&all, &all.end())?;
     let number = last.map_or(Ok(0), |(place, _)| key::last_u64(&place))? + 1;

@@ -84,7 +84,9 @@ pub(crate) fn forbid_removal<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<()
     )?)
 }
 
-fn first_unsupported<const N: usize>(all: [(bool, &'static str, &str); N]) -> Result<(), Refusal> {
+fn refuse_first_unsupported<const N: usize>(
+    all: [(bool, &'static str, &str); N],
+) -> Result<(), Refusal> {
     let found = all.into_iter().find(|(is_given, ..)| *is_given);
     found.map_or(Ok(()), |(_, field, what)| Err(unsupported(field, what)))
 }
@@ -120,7 +122,7 @@ pub(crate) fn check_queue(queue: &QueueSettings) -> Result<(), Refusal> {
     if !queue.workflow() {
         return Ok(());
     }
-    first_unsupported([
+    refuse_first_unsupported([
         (queue.ttl_ms != 0, "ttl_ms", "a time to live"),
         (queue.priorities, "priorities", "priorities"),
         // Refuse length limits: a new workflow run that waits for space would hold up the signals
@@ -153,7 +155,7 @@ pub(crate) fn resolve_sub(
         given.on_exhausted(),
         OnExhausted::Block | OnExhausted::Discard
     );
-    first_unsupported([
+    refuse_first_unsupported([
         (
             given.order() == Order::Total,
             "order",

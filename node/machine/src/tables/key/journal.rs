@@ -76,7 +76,7 @@ pub(crate) fn garbage_journal(id: RunId) -> Key {
 }
 
 /// The key of the timer that expires a workflow's oldest finished run.
-pub(crate) fn deadline_runs(time_ms: u64, id: QueueId) -> Key {
+pub(crate) fn deadline_finished_runs(time_ms: u64, id: QueueId) -> Key {
     Key::table(Table::Deadline)
         .u64(time_ms)
         .u8(Due::Runs as u8)

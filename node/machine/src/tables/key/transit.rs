@@ -14,7 +14,7 @@ pub(crate) fn transits(namespace: u32) -> Key {
 
 /// The key prefix of a namespace's outboxes to other partitions that hold this kind of item and
 /// have no source queue.
-pub(crate) fn unqueued_transits(namespace: u32, cargo: Cargo) -> Key {
+pub(crate) fn outboxes_without_queue(namespace: u32, cargo: Cargo) -> Key {
     transits(namespace).u64(0).u8(cargo as u8)
 }
 
@@ -32,12 +32,12 @@ pub(crate) fn namespace_of_transit(outbox: &[u8]) -> Result<u32, StoreError> {
 }
 
 /// The key prefix of the ordered list of batches in an outbox to another partition.
-pub(crate) fn transit_orders(outbox: &Key) -> Key {
+pub(crate) fn outbox_batches(outbox: &Key) -> Key {
     Key::table(Table::TransitOrder).raw(&outbox[1..])
 }
 
 pub(crate) fn transit_order(outbox: &Key, number: u64) -> Key {
-    transit_orders(outbox).u64(number)
+    outbox_batches(outbox).u64(number)
 }
 
 pub(crate) fn tagged(outbox: &Key, tag: u64, number: u64) -> Key {
@@ -76,7 +76,7 @@ pub(crate) fn passed(namespace: u32, source: u32, queue: &str) -> Key {
 
 /// The key prefix of the index of batches that this partition created to pass on the messages of
 /// the received batch `via`.
-pub(crate) fn onwards(namespace: u32, via: Via) -> Key {
+pub(crate) fn passed_on_batches(namespace: u32, via: Via) -> Key {
     Key::table(Table::Onward)
         .u32(namespace)
         .u32(via.source)
@@ -84,7 +84,7 @@ pub(crate) fn onwards(namespace: u32, via: Via) -> Key {
 }
 
 pub(crate) fn onward(namespace: u32, via: Via, number: u64) -> Key {
-    onwards(namespace, via).u64(number)
+    passed_on_batches(namespace, via).u64(number)
 }
 
 pub(crate) fn avoided(namespace: u32) -> Key {
