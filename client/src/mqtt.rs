@@ -64,7 +64,7 @@ pub struct Opened {
     pub hold: Hold,
 }
 
-/// See [`Opened::hold`].
+/// Keeps an MQTT session claimed for one connection until dropped, and yields the session's events.
 pub struct Hold {
     events: Streaming<v1::MqttSessionEvent>,
 }

@@ -357,7 +357,8 @@ impl Namespaces {
         self.occupy_as(name, "", "").await
     }
 
-    /// Like [`Self::occupy`], and lists the connection with its protocol and its own name.
+    /// Counts a gateway's client as a connection, like [`Self::occupy`], and lists it with its
+    /// protocol and its own name.
     #[doc(hidden)]
     pub async fn occupy_as(
         &self,

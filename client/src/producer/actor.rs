@@ -292,7 +292,7 @@ impl Actor {
         };
         match message {
             Some(Response::Receipt(receipt)) => {
-                self.shared.note_relays(&receipt);
+                self.shared.record_relay_partition_count(&receipt);
                 let freed = self
                     .ledger
                     .confirm(&receipt)

@@ -88,7 +88,7 @@ struct Fitness {
 }
 
 impl Fitness {
-    fn is_good(self) -> bool {
+    fn is_usable(self) -> bool {
         self.has_not_failed && self.is_up && self.has_space
     }
 }
@@ -121,7 +121,7 @@ impl Table {
             ..
         } = limits;
         let current = self.fitness(self.run.partition, window, now);
-        let is_filling = current.is_good() && (1..window).contains(&current.free);
+        let is_filling = current.is_usable() && (1..window).contains(&current.free);
         if self.run.left == 0 || now >= self.run.until || !is_filling {
             // Reversed, because `max_by_key` returns the last of equal elements and ties should go
             // to the next partition in round-robin order.

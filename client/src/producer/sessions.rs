@@ -109,12 +109,12 @@ impl Sessions {
 
     pub(super) fn choose(self: &Arc<Self>, meta: &Meta, now: Instant) -> Choice {
         let mut table = self.table.lock();
-        let choice = self.choose_in(&mut table, meta, now);
+        let choice = self.choose_session_in_table(&mut table, meta, now);
         self.refresh_count_if_due(&mut table, &choice.session, now);
         choice
     }
 
-    fn choose_in(&self, table: &mut Table, meta: &Meta, now: Instant) -> Choice {
+    fn choose_session_in_table(&self, table: &mut Table, meta: &Meta, now: Instant) -> Choice {
         let through_first = |route| Choice {
             session: self.first.clone(),
             route,

@@ -76,7 +76,7 @@ impl SessionWindow {
         self.bytes.add_permits(freed.bytes);
     }
 
-    pub(super) fn note_relays(&self, receipt: &v1::Receipt) {
+    pub(super) fn record_relay_partition_count(&self, receipt: &v1::Receipt) {
         if receipt.positions.iter().any(|run| run.first_position == 0) {
             self.relayed_by
                 .store(receipt.partitions.max(1), Ordering::Relaxed);

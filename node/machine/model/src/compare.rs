@@ -146,8 +146,8 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
             )),
         };
     }
-    // The machine's deadline may be earlier. Unswept messages can be due for a sweep or for expiry,
-    // and a retention timer can outlive a batch that was removed for another reason.
+    // The state machine's next tick may be earlier than the model's: obsolete messages can be due
+    // for cleanup or expiry, and a retention timer can outlive its batch.
     let has_other_bounds = |queue: &Queue| {
         let Retain {
             for_ms,

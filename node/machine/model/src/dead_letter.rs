@@ -7,7 +7,7 @@ use quorate_machine::limits::{CLASS_HEADERS_MAX, DEATH_RECORDS_MAX, ROUTING_KEY_
 use quorate_machine::message::{Header, Message};
 use quorate_machine::tables::Blocked;
 
-use crate::exchanges::headers_of;
+use crate::exchanges::matchable_headers;
 use crate::forward::CopyResult;
 use crate::given_up::Unsent;
 use crate::naive::{self, Naive};
@@ -49,7 +49,7 @@ fn queues_since_rejection(deaths: &[String]) -> Vec<&str> {
 pub(crate) fn routing_class(copy: &Message, names: &[String]) -> String {
     let values = |name: &String| {
         let own = Vec::from_iter(
-            headers_of(copy, true)
+            matchable_headers(copy, true)
                 .into_iter()
                 .filter(|(one, _)| *one == name.as_bytes()),
         );
@@ -189,9 +189,9 @@ impl Naive {
             } else {
                 &to.exchange
             };
-            owners
-                .iter()
-                .any(|owner| model.topology_may_forward(*owner, namespace, &one.source, entry))
+            owners.iter().any(|owner| {
+                model.exchange_owner_may_forward(*owner, namespace, &one.source, entry)
+            })
         };
         let why = match reached.iter().all(|queue| is_permitted(self, queue)) {
             _ if reached.is_empty() => Blocked::Unroutable,
@@ -208,7 +208,9 @@ impl Naive {
         let copy = [self.with_exchange_delay(namespace, copy)];
         let mut result = CopyResult::Queued;
         for (is_stopped, queues) in [(false, reached), (true, stopped)] {
-            let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
+            let is_behind = self
+                .outbox_of(&one.copy_for_routed_queue("", &[]))
+                .is_some();
             let mut copies_left = if is_behind {
                 0
             } else {
@@ -217,7 +219,7 @@ impl Naive {
             for queue in queues {
                 let routed = Unsent {
                     is_stopped,
-                    ..one.routed_to(&queue, &copy)
+                    ..one.copy_for_routed_queue(&queue, &copy)
                 };
                 let sent = if !is_stopped && !is_permitted(self, &queue) {
                     CopyResult::Blocked(Blocked::NotPermitted)
@@ -230,7 +232,7 @@ impl Naive {
                     CopyResult::Queued
                 } else {
                     copies_left -= 1;
-                    self.retry_routed(&routed)
+                    self.retry_routed_copy(&routed)
                 };
                 if sent != CopyResult::Queued {
                     result = sent
@@ -245,7 +247,7 @@ impl Naive {
 
     /// Among the groups of waiting dead letters (routing classes) that already have an outbox, the
     /// least specific one that refines this dead letter's own class.
-    pub(crate) fn waiting_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
+    pub(crate) fn existing_outbox_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
         let names = &self
             .queues
             .values()
@@ -289,7 +291,7 @@ impl Naive {
             Blocked::Unspecified => false,
             _ => name.is_empty() || why == Blocked::Unroutable && leads_on,
         };
-        let mut class = self.waiting_class(one, copy);
+        let mut class = self.existing_outbox_class(one, copy);
         let named = self.routing_header_names(namespace, copy);
         if let Some(queue) = self
             .queues

@@ -110,7 +110,10 @@ fn matches_topic(pattern: &[&str], key: &[&str]) -> bool {
 
 /// The headers that bindings can match. Since format version 6, they include those packed into
 /// another header's value, and the summary of the dead-letter history.
-pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
+pub(crate) fn matchable_headers(
+    message: &Message,
+    has_outboxes: bool,
+) -> Vec<(&[u8], Option<&[u8]>)> {
     let mut all: Vec<_> = message
         .headers
         .iter()
@@ -135,7 +138,7 @@ pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], O
 }
 
 fn matches_binding(kind: Kind, binding: &Binding, message: &Message, has_outboxes: bool) -> bool {
-    let all = headers_of(message, has_outboxes);
+    let all = matchable_headers(message, has_outboxes);
     let found = binding.headers.iter().filter(|rule| {
         let mut named = all.iter().filter(|(name, _)| *name == rule.name.as_bytes());
         named.any(|(_, value)| rule.value.is_none() || *value == Some(rule.value().as_bytes()))
@@ -231,7 +234,9 @@ impl Naive {
             remove,
         }: &Bind,
     ) -> Outcome {
-        let queue = self.whole_queue(namespace, &binding.target).map(drop);
+        let queue = self
+            .queue_in_any_partition(namespace, &binding.target)
+            .map(drop);
         let before = self
             .topology(namespace)?
             .bindings
@@ -288,7 +293,7 @@ impl Naive {
 
     /// Whether the user `owner` may forward from `from` to `to` through a dead-letter or alternate
     /// exchange.
-    pub(crate) fn topology_may_forward(
+    pub(crate) fn exchange_owner_may_forward(
         &self,
         owner: u64,
         namespace: &str,
@@ -308,7 +313,7 @@ impl Naive {
         let delays = self
             .topology(namespace)
             .is_ok_and(|all| all.get(&message.exchange()).is_ok_and(|one| one.delays));
-        let given = headers_of(&message, true)
+        let given = matchable_headers(&message, true)
             .into_iter()
             .filter(|(name, _)| *name == b"x-delay");
         let text = String::from_utf8_lossy(
@@ -407,7 +412,7 @@ impl Naive {
                 })
                 .collect();
             let may_forward = |owner: &u64| {
-                self.topology_may_forward(*owner, namespace, name, &exchange.alternate)
+                self.exchange_owner_may_forward(*owner, namespace, name, &exchange.alternate)
             };
             if matched.is_empty() && (!checks_owners || owners.iter().any(may_forward)) {
                 exchanges.insert(exchange.alternate.clone());
@@ -433,7 +438,7 @@ impl Naive {
         messages: &[Message],
     ) -> Result<Vec<PositionRun>, Refusal> {
         let has_topic_levels = self.has_joins;
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         let settings = queue.settings;
         let options = &queue.declared.options;
         let fitted = |given: &Message| {
@@ -469,7 +474,7 @@ impl Naive {
 
     /// The indexes, counted from `first`, of the messages that would have reached a queue through a
     /// binding whose owners lack permission. Fails unless the command tolerates rejections.
-    fn missed_by_stopped_bindings(
+    fn indexes_lost_to_stopped_bindings(
         &self,
         command: &Transact,
         first: u32,
@@ -513,13 +518,16 @@ impl Naive {
             }
         }
         let first = crate::rules::first_index(command, nth);
-        let missed = self.missed_by_stopped_bindings(command, first, &messages)?;
+        let missed = self.indexes_lost_to_stopped_bindings(command, first, &messages)?;
         done.rejected.extend(&missed);
         let mut queues: BTreeMap<String, (Vec<u32>, Vec<Message>)> = BTreeMap::new();
         let mut shared = BTreeSet::new();
         for (index, message) in (first..).zip(messages) {
             let reached = self.reached_queues(namespace, &message, true);
-            shared.extend(self.is_shared(&message, reached.len()).then_some(index));
+            shared.extend(
+                self.has_shared_body(&message, reached.len())
+                    .then_some(index),
+            );
             let message = self.with_exchange_delay(namespace, message);
             match (reached.is_empty(), command.tolerance()) {
                 (true, _) if missed.contains(&index) => {}

@@ -23,7 +23,7 @@ impl Unsent {
 
     /// Creates a pending copy with this one's source, for messages that an exchange has already
     /// routed to `queue`.
-    pub(crate) fn routed_to(&self, queue: &str, messages: &[Message]) -> Self {
+    pub(crate) fn copy_for_routed_queue(&self, queue: &str, messages: &[Message]) -> Self {
         Self {
             routed: Some((messages.to_vec(), queue.into())),
             bytes: 0,
@@ -46,7 +46,7 @@ impl Naive {
 
     /// Whether a message that fans out to this many queues has its body stored once for all of
     /// them, separately from the rest of its batch.
-    pub(crate) fn is_shared(&self, message: &Message, queues: usize) -> bool {
+    pub(crate) fn has_shared_body(&self, message: &Message, queues: usize) -> bool {
         self.has_outboxes && queues > 1 && message.body.len() >= SHARED_BYTES_MIN
     }
 
@@ -59,7 +59,7 @@ impl Naive {
         singly: bool,
     ) -> Result<(), Refusal> {
         self.deferred.insert(path(namespace, name));
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         let id = queue.id;
         let space = queue.namespace;
         let pressure = queue.pressure.clone();
@@ -86,7 +86,10 @@ impl Naive {
             first_version_copy: None,
             dead_letter: None,
         };
-        self.move_to_outbox(of_namespace.routed_to(name, messages), Blocked::Unspecified);
+        self.move_to_outbox(
+            of_namespace.copy_for_routed_queue(name, messages),
+            Blocked::Unspecified,
+        );
         Ok(())
     }
 
@@ -104,16 +107,16 @@ impl Naive {
     }
 
     /// Retries a pending copy whose target queue an exchange has already chosen.
-    pub(crate) fn retry_routed(&mut self, one: &Unsent) -> CopyResult {
+    pub(crate) fn retry_routed_copy(&mut self, one: &Unsent) -> CopyResult {
         let (messages, name) = one.routed.clone().expect("it is routed");
         let found = self
-            .whole_queue(parts(&one.to).0, &name)
+            .queue_in_any_partition(parts(&one.to).0, &name)
             .ok()
             .filter(|queue| queue.namespace == one.namespace);
         let id = found.map(|queue| queue.id);
         let waits_in = |of: &Unsent| {
             (of.class.is_none() && !of.is_published())
-                .then(|| self.waiting_class(of, &messages[0]))
+                .then(|| self.existing_outbox_class(of, &messages[0]))
                 .flatten()
         };
         if one.only.is_some() {
@@ -184,7 +187,7 @@ impl Naive {
             self.move_to_outbox(
                 Unsent {
                     bytes,
-                    ..own.routed_to(&name, std::slice::from_ref(message))
+                    ..own.copy_for_routed_queue(&name, std::slice::from_ref(message))
                 },
                 why,
             );

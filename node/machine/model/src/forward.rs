@@ -177,7 +177,7 @@ impl Naive {
     }
 
     /// Creates pending copies of the messages that just triggered a forward rule or dead-lettering.
-    pub(crate) fn collect_given_up(&mut self) {
+    pub(crate) fn collect_copies_to_forward(&mut self) {
         for (place, queue) in &mut self.queues {
             let namespace = parts(place).0;
             for sub in queue.subs.values_mut() {
@@ -242,9 +242,9 @@ impl Naive {
     /// After a Raft entry's commands, forwards pending copies of messages: as many as the real
     /// state machine reports, or all of them if the model runs alone.
     pub(crate) fn forward_all(&mut self) {
-        self.enqueue_given_up();
+        self.enqueue_copies_to_forward();
         self.forwarded.clear();
-        self.apply_pressure(false);
+        self.set_backpressure(false);
         self.retry_outboxes();
         let is_asked = self.told.is_some();
         let step = take_step(&mut self.told, |step| step.kind == Kind::Forwarded);
@@ -278,12 +278,12 @@ impl Naive {
                 None => self.record_mismatch("more copies were postponed than there were".into()),
             }
         }
-        self.apply_pressure(true);
+        self.set_backpressure(true);
     }
 
     /// Sorts the dead letters and forwarded copies that this Raft entry created, and queues them
     /// for forwarding.
-    fn enqueue_given_up(&mut self) {
+    fn enqueue_copies_to_forward(&mut self) {
         let mut given_up = std::mem::take(&mut self.given_up);
         given_up.sort_by_key(|one| (one.from, one.position));
         self.unsent.extend(given_up);
@@ -291,7 +291,7 @@ impl Naive {
 
     pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
         let sent = match &one.dead_letter {
-            _ if one.routed.is_some() => self.retry_routed(one),
+            _ if one.routed.is_some() => self.retry_routed_copy(one),
             Some(to) => self.send_dead_letter(one, to, owners),
             None => self.send_by_rule(one, owners),
         };
@@ -301,8 +301,8 @@ impl Naive {
         self.queues
             .values_mut()
             .for_each(Queue::remove_unneeded_batches);
-        self.collect_given_up();
-        self.enqueue_given_up();
+        self.collect_copies_to_forward();
+        self.enqueue_copies_to_forward();
         sent
     }
 
@@ -321,7 +321,7 @@ impl Naive {
         // Copies are relayed to partition 0 even if the current Raft entry has deleted their source
         // queue.
         let has_source = self.queues_at_start.contains(&one.from.0);
-        let passes = has_source && self.must_relay_to_first(namespace, to);
+        let passes = has_source && self.must_relay_to_partition_zero(namespace, to);
         if target.is_none() && !passes {
             return CopyResult::Blocked(Blocked::NoQueue);
         }
@@ -338,7 +338,7 @@ impl Naive {
         }
         let bytes = [Bytes::from(copy.encode_to_vec())];
         let stored = self.with_source(Source::Rule, |own| match passes {
-            true => own.relay_to_first(namespace, to, &bytes),
+            true => own.relay_to_partition_zero(namespace, to, &bytes),
             false => own.publish_to(namespace, to, &bytes, 0),
         });
         match stored {

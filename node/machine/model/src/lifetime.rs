@@ -50,7 +50,7 @@ impl Naive {
             replace,
         }: &DeclareQueue,
     ) -> Outcome {
-        let existing = self.whole_queue(&create.namespace, &create.name);
+        let existing = self.queue_in_any_partition(&create.namespace, &create.name);
         let is_workflow = existing
             .map_or(create.queue, |queue| queue.settings)
             .workflow();
@@ -182,7 +182,7 @@ impl Naive {
     }
 
     fn has_pending_copies(&mut self, id: u64) -> bool {
-        self.collect_given_up();
+        self.collect_copies_to_forward();
         let is_new = self.given_up.iter().any(|one| one.from.0 == id);
         self.has_outboxes && (is_new || self.pending(id).0 > self.inbound_copy_count(id))
     }

@@ -162,7 +162,7 @@ impl Naive {
                 what: "exchanges",
             });
         }
-        if self.has_parcels(name) {
+        if self.has_pending_relays(name) {
             return Err(Refusal::InUse {
                 name: name.into(),
                 what: "messages in transit",

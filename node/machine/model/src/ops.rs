@@ -15,7 +15,9 @@ impl Naive {
     pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
         let is_release = |it: &Command| matches!(it.op, Some(Op::EndSplit(_)));
         match &entry.commands[..] {
-            [only] if is_release(only) => self.begin_untrimmed(entry.format_version, entry.time_ms),
+            [only] if is_release(only) => {
+                self.begin_entry_without_trimming(entry.format_version, entry.time_ms)
+            }
             _ => self.begin(entry.format_version, entry.time_ms),
         }
         let answers = entry
@@ -29,11 +31,11 @@ impl Naive {
 
     /// Begins a log entry with this format version and timestamp.
     pub fn begin(&mut self, version: u32, time_ms: u64) {
-        self.begin_untrimmed(version, time_ms);
-        self.trim_all();
+        self.begin_entry_without_trimming(version, time_ms);
+        self.enforce_ready_limits();
     }
 
-    fn begin_untrimmed(&mut self, version: u32, time_ms: u64) {
+    fn begin_entry_without_trimming(&mut self, version: u32, time_ms: u64) {
         self.effects.clear();
         self.transit.movements.clear();
         self.queues_at_start = self.queues.values().map(|queue| queue.id).collect();
@@ -56,7 +58,7 @@ impl Naive {
         self.finish_workflows();
         let before = self.effects.len();
         self.assign_all();
-        self.end_credit_once(before);
+        self.revoke_one_shot_credit(before);
         self.collect_finished();
         self.timestamp_statuses();
     }
@@ -83,7 +85,7 @@ impl Naive {
         self.transit.placing = Placing::of(op);
         self.transit.span = None;
         let answer = self.redefine(op).unwrap_or_else(|| self.dispatch(op));
-        self.collect_given_up();
+        self.collect_copies_to_forward();
         self.collect_finished();
         self.queues
             .values_mut()
@@ -179,7 +181,7 @@ impl Naive {
 
     /// Looks up a queue. If it is partitioned, the request must name a partition.
     pub(crate) fn queue(&mut self, namespace: &str, name: &str) -> Result<&mut Queue, Refusal> {
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         match queue.partitioning.filter(|_| !namespace.contains('@')) {
             Some(row) => Err(Refusal::PartitionRequired {
                 queue: name.into(),
@@ -190,7 +192,7 @@ impl Naive {
     }
 
     /// Looks up a queue for a request that any partition can serve.
-    pub(crate) fn whole_queue(
+    pub(crate) fn queue_in_any_partition(
         &mut self,
         namespace: &str,
         name: &str,

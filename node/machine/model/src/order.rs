@@ -136,7 +136,12 @@ impl Sub {
 
     /// Revokes the leases of the messages ordered after those in `back`, which were requeued or
     /// parked with their key.
-    pub(crate) fn revoke_behind(&mut self, back: &[u64], now_ms: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn revoke_leases_ordered_after(
+        &mut self,
+        back: &[u64],
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
         let mut revoked = Vec::new();
         for row in self.open() {
             let At::Leased { consumer, .. } = row.at else {

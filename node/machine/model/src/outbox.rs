@@ -232,7 +232,7 @@ impl Naive {
 
     /// Sets which queues reject publishes because too many of their messages wait to be forwarded.
     /// This backpressure never rejects the forwarded copies themselves.
-    pub(crate) fn apply_pressure(&mut self, applies: bool) {
+    pub(crate) fn set_backpressure(&mut self, applies: bool) {
         let of = |id| {
             (
                 self.pending(id),

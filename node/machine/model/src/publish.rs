@@ -76,7 +76,7 @@ impl Naive {
     pub(crate) fn publish(&mut self, command: &Publish) -> Outcome {
         fields::check_messages(&command.lengths, &command.messages)?;
         let messages = split_messages(&command.lengths, &command.messages);
-        let queue = self.whole_queue(&command.namespace, &command.queue)?;
+        let queue = self.queue_in_any_partition(&command.namespace, &command.queue)?;
         queue.check_messages(&messages, command.attributes)?;
         let is_validated = [0, command.rule].contains(&queue.settings.rule());
         let queue_id = queue.id;

@@ -168,8 +168,8 @@ impl Naive {
         let position = queue.next_position() - 1;
         let tokens = queue.subs.values().map(|sub| sub.last_token);
         let token = tokens.fold(queue.last_token, u64::max);
-        self.keep_older_markers(id, &command.name);
-        self.collect_given_up();
+        self.keep_legacy_relay_markers(id, &command.name);
+        self.collect_copies_to_forward();
         self.collect_finished();
         self.topology(&command.namespace)?
             .unbind(|one| !one.to_exchange && one.target == command.name);
@@ -212,7 +212,9 @@ impl Naive {
     /// Ends the consumers of a queue, or of one of its subscriptions: as many as the real state
     /// machine reports. Ticks end the rest.
     pub(crate) fn end_consumers(&mut self, queue: u64, sub: Option<u32>) {
-        self.forget_leaving(|place| place.0 == queue && sub.is_none_or(|sub| sub == place.1));
+        self.forget_ended_consumers(|place| {
+            place.0 == queue && sub.is_none_or(|sub| sub == place.1)
+        });
         let is_over = |row: &Consumer| row.queue == queue && sub.is_none_or(|sub| row.sub == sub);
         let ids: Vec<u64> = self.consumers.keys().copied().collect();
         for id in ids {
@@ -302,7 +304,7 @@ impl Naive {
                 }
             }
             self.reassign_consumers_to_sub(id, before, after);
-            self.keep_leased_calls(id, before, after);
+            self.keep_leased_workflow_steps(id, before, after);
             self.migrate_sub_consumers(id, after);
         }
         Ok(Reply::Done)

@@ -171,7 +171,7 @@ impl Naive {
 
     /// At the start of a Raft entry, drops ready messages that exceed their queue's limits: as many
     /// as the real state machine reports, or all if the model runs alone.
-    pub(crate) fn trim_all(&mut self) {
+    pub(crate) fn enforce_ready_limits(&mut self) {
         let mut steps = Vec::new();
         while let Some(step) = take_step(&mut self.told, |step| {
             step.kind == Kind::Trimmed && step.first == 0
@@ -193,7 +193,7 @@ impl Naive {
                 "{left} messages were dropped that were within their limit"
             ));
         }
-        self.collect_given_up();
+        self.collect_copies_to_forward();
         self.queues
             .values_mut()
             .for_each(Queue::remove_unneeded_batches);

@@ -140,7 +140,7 @@ impl Naive {
 
     /// Takes away the remaining credit of consumers that attached with the `once` flag in this Raft
     /// entry and have received messages. Considers the effects from index `from` on.
-    pub(crate) fn end_credit_once(&mut self, from: usize) {
+    pub(crate) fn revoke_one_shot_credit(&mut self, from: usize) {
         for id in std::mem::take(&mut self.attached_once) {
             let is_own =
                 |it: &Effect| matches!(it, Effect::Assigned { consumer, .. } if *consumer == id);
@@ -267,7 +267,7 @@ impl Naive {
 
     /// Stops waiting to release the leases of ended consumers whose subscription was deleted, or
     /// got a new id from a seek or purge.
-    pub(crate) fn forget_leaving(&mut self, is_gone: impl Fn((u64, u32)) -> bool) {
+    pub(crate) fn forget_ended_consumers(&mut self, is_gone: impl Fn((u64, u32)) -> bool) {
         let gone = self
             .leaving
             .extract_if(.., |_, (queue, sub, _)| is_gone((*queue, *sub)));

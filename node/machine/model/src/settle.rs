@@ -234,7 +234,7 @@ impl Sub {
                 });
             }
         }
-        self.revoke_behind(&back, now_ms, effects);
+        self.revoke_leases_ordered_after(&back, now_ms, effects);
         left
     }
 

@@ -306,7 +306,7 @@ impl Naive {
             .values_mut()
             .filter(is_here)
             .for_each(|row| row.sub = after);
-        self.forget_leaving(|place| place == (queue, before));
+        self.forget_ended_consumers(|place| place == (queue, before));
     }
 
     pub(crate) fn create_sub(&mut self, command: &CreateSub) -> Outcome {
@@ -479,7 +479,7 @@ impl Naive {
         let after = queue.last_sub;
         *queue.sub(&command.name)? = Sub { id: after, ..sub };
         self.told = told;
-        self.migrate_calls_from(queue_id, before, after, position);
+        self.migrate_awaited_steps_from(queue_id, before, after, position);
         self.reassign_consumers_to_sub(queue_id, before, after);
         self.effects.extend(revoked);
         Ok(Reply::Sought { position })

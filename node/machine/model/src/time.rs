@@ -238,7 +238,7 @@ impl Naive {
                     .values_mut()
                     .find(|queue| queue.id == step.queue);
                 let is_valid = queue.is_some_and(|queue| match step.first == step.end {
-                    true => queue.renew_run(step.first, self.now_ms),
+                    true => queue.postpone_run_expiry(step.first, self.now_ms),
                     false => queue.expire_runs(step.time_ms, Some(step.first)),
                 });
                 if !is_valid {
@@ -595,7 +595,7 @@ impl Sub {
         for position in over {
             self.end_lease(position, holder, now_ms, effects);
         }
-        self.revoke_behind(&[position], now_ms, effects);
+        self.revoke_leases_ordered_after(&[position], now_ms, effects);
     }
 
     fn end_lease(

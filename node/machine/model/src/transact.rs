@@ -107,7 +107,7 @@ impl Naive {
             fields::require(!sub.is_workflow, "queue")?;
             let (queue, id) = sub.ids();
             let is_done = sub.find(one.position).is_none_or(|row| row.at == At::Done);
-            if !is_done && self.call_at(queue, id, one.position).is_some() {
+            if !is_done && self.awaited_step_at(queue, id, one.position).is_some() {
                 return Err(Refusal::InUse {
                     name: one.queue.clone(),
                     what: "a workflow's step there, which can be redriven or discarded but not moved",
@@ -157,7 +157,7 @@ impl Naive {
     ) -> Result<(), Refusal> {
         let record = command.record.as_deref();
         let recorded = record
-            .map(|it| self.record_run(&command.namespace, it))
+            .map(|it| self.update_run_journal(&command.namespace, it))
             .transpose()?;
         let (caller, journaled) = recorded.unzip();
         done.journaled = journaled;
@@ -236,9 +236,11 @@ impl Naive {
                 return self.relay_to_exchanges(command, nth, &messages, done);
             }
             "$exchanges" => return self.publish_to_exchanges(command, nth, &messages, done),
-            "" if !command.routes.is_empty() => self.route_as_reported(command, nth, &messages)?,
-            _ if self.must_relay_to_first(namespace, queue) => {
-                placed(self.relay_to_first(namespace, queue, &messages)?)
+            "" if !command.routes.is_empty() => {
+                self.publish_along_reported_routes(command, nth, &messages)?
+            }
+            _ if self.must_relay_to_partition_zero(namespace, queue) => {
+                placed(self.relay_to_partition_zero(namespace, queue, &messages)?)
             }
             "" => self.route_by_subject(command, nth, &messages)?,
             _ => {
@@ -331,7 +333,7 @@ impl Naive {
             .sub(&lease.subscription)?
             .ids();
         let is_awaited = self
-            .call_at(queue, sub, lease.range.first_position)
+            .awaited_step_at(queue, sub, lease.range.first_position)
             .is_some();
         let sub = self.sub_of(queue, sub);
         let held = sub
@@ -383,7 +385,7 @@ impl Naive {
         }
         let is_copy = self.transit.source == Source::Rule
             && !matches!(self.transit.placing, Placing::Arrived | Placing::Passing);
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         fields::require(!is_copy || queue.settings.rule() == 0, "queue")?;
         queue.check_messages(messages, attributes)?;
         self.place(namespace, name, messages)

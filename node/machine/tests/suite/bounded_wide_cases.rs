@@ -253,7 +253,7 @@ fn with_max_leases_per_key(traced: Traced) -> World {
 
 /// A latest-per-key queue that does not wait for acknowledgements, with the maximum number of
 /// subscriptions.
-fn with_latest(traced: Traced) -> World {
+fn with_latest_per_key_queue(traced: Traced) -> World {
     let retain = Retain {
         latest_per_key: true,
         until_done: false,
@@ -447,7 +447,7 @@ impl Worlds {
             settled,
             subs,
             many_of_a_key: with_max_leases_per_key(traced),
-            latest: with_latest(traced),
+            latest: with_latest_per_key_queue(traced),
             routes: with_routes(traced),
             receipts,
             forgets,

@@ -265,7 +265,7 @@ fn closing_a_session_deletes_its_state() {
     assert_eq!(world.run(close(epoch)), Ok(Reply::Done));
     assert_eq!(world.run(close(epoch)), Err(Refusal::UnknownProducer));
     world.tick();
-    // The expired producer session leaves no row, so only the message's chunk and body rows were
+    // The closed producer session leaves no row, so only the message's chunk and body rows were
     // added. The last producer id is kept in a row that already existed.
     assert_eq!(world.store.len(), queue_alone + 2);
 }

@@ -404,13 +404,13 @@ fn add_scanning_sub(world: &mut World, rows_max: u64) {
         }))
         .expect("the name is free");
     assert!(
-        late_stat(world).unseen > 0,
+        late_subscription_stat(world).unseen > 0,
         "it has not seen everything yet"
     );
     world.rows_max = None;
 }
 
-fn late_stat(world: &World) -> read::Stat {
+fn late_subscription_stat(world: &World) -> read::Stat {
     read::stat(&world.store, "default", "jobs", "late").expect("it is there")
 }
 
@@ -436,13 +436,13 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
     while is_due(&world) {
         world.tick();
     }
-    let stat = late_stat(&world);
+    let stat = late_subscription_stat(&world);
     assert_eq!(
         (stat.length, stat.unseen, stat.first_position),
         (6_001, 0, 3_001)
     );
     update(&mut world, Retain { count: 1, ..NONE });
-    let stat = late_stat(&world);
+    let stat = late_subscription_stat(&world);
     assert_eq!((stat.length, stat.first_position), (1, 9_001));
     assert_eq!(world.stat().counts.dropped, 9_000);
 }
@@ -460,7 +460,7 @@ fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
     // The retention deadline fires before the subscription resumes its scan, and one tick evicts
     // everything.
     world.advance(1_000).tick();
-    let stat = late_stat(&world);
+    let stat = late_subscription_stat(&world);
     assert_eq!((stat.length, stat.unseen, first_stored(&world)), (0, 0, 0));
     assert_eq!(
         stat.counts.dropped, 500,
@@ -481,12 +481,12 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
             publish_keys(&mut world, &keys(from, from + 3_000)).expect("all have keys");
         }
         add_scanning_sub(&mut world, 7_000);
-        let seen = 9_000 - late_stat(&world).unseen;
+        let seen = 9_000 - late_subscription_stat(&world).unseen;
         publish_keys(&mut world, &keys(seen - 10, seen + 10)).expect("all have keys");
         while is_due(&world) {
             world.tick();
         }
-        let stat = late_stat(&world);
+        let stat = late_subscription_stat(&world);
         // Twenty messages were superseded, ten of them after the subscription had scanned them.
         // With `until_done`, those ten are still delivered.
         let superseded = if until_done { 10 } else { 20 };

@@ -278,7 +278,7 @@ impl Naive {
         let needs_quota = record.is_none() && !home.is_accepted;
         if join.kind() == JoinKind::Timeout && !home.is_accepted && partition(&home.namespace) == 0
         {
-            let queue = self.whole_queue(&home.namespace, &join.queue)?;
+            let queue = self.queue_in_any_partition(&home.namespace, &join.queue)?;
             queue.check_messages(
                 std::slice::from_ref(&join.message),
                 attributes(&decode(join.message.clone())),

@@ -51,8 +51,8 @@ impl Naive {
         let stored = match home.is_accepted {
             true if self.has_outbox(&way) || self.transit.behind.is_some_and(lacks_queue) => None,
             true => self.store_join_message(home, queue, message).ok(),
-            false if self.must_relay_to_first(&home.namespace, queue) => {
-                Some(self.relay_to_first(&home.namespace, queue, &encoded)?)
+            false if self.must_relay_to_partition_zero(&home.namespace, queue) => {
+                Some(self.relay_to_partition_zero(&home.namespace, queue, &encoded)?)
             }
             false => Some(self.store_join_message(home, queue, message)?),
         };
@@ -75,7 +75,7 @@ impl Naive {
         message: &Message,
     ) -> Result<Vec<PositionRun>, Refusal> {
         let encoded = [Bytes::from(message.encode_to_vec())];
-        self.whole_queue(&home.namespace, queue)?
+        self.queue_in_any_partition(&home.namespace, queue)?
             .check_messages(&encoded, attributes(message))?;
         let step = home
             .is_accepted
@@ -98,11 +98,14 @@ impl Naive {
         join: &Join,
     ) -> Result<Option<bool>, Refusal> {
         let message = with_header(decode(join.message.clone()), TIMEOUT_HEADER, NO_EVENT);
-        let is_elsewhere = match self.whole_queue(&home.namespace, &join.queue)?.partitioning {
+        let is_elsewhere = match self
+            .queue_in_any_partition(&home.namespace, &join.queue)?
+            .partitioning
+        {
             Some(row) => self.partition_of(&message, row)? != Some(row.own),
             None => false,
         };
-        let queue = self.whole_queue(&home.namespace, &join.queue)?;
+        let queue = self.queue_in_any_partition(&home.namespace, &join.queue)?;
         let Retain {
             for_ms,
             bytes,

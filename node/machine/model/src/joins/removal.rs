@@ -13,7 +13,7 @@ use crate::namespaces::path;
 use crate::partitions::{Parcel, Placing, Way, partition};
 
 impl Naive {
-    pub(super) fn record_at(&self, namespace: &str, key: &str) -> Option<Record> {
+    pub(super) fn join_record_at(&self, namespace: &str, key: &str) -> Option<Record> {
         self.kv.get(&path(namespace, key)).and_then(Record::of)
     }
 
@@ -28,7 +28,7 @@ impl Naive {
     ) -> Result<bool, Refusal> {
         let is_vacant = !self.kv.contains_key(&path(namespace, key))
             || self
-                .record_at(namespace, key)
+                .join_record_at(namespace, key)
                 .is_some_and(|record| record.kind == "relayed");
         if self.has_joins && is_vacant && partition(namespace) > 0 {
             let join = Join {
@@ -48,7 +48,7 @@ impl Naive {
 
     pub(super) fn receive_removal(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
         let Join { key, queue, .. } = join.clone();
-        if self.record_at(namespace, &key).is_none() {
+        if self.join_record_at(namespace, &key).is_none() {
             Ok(())
         } else if queue.is_empty() {
             let put = Put {
@@ -89,7 +89,11 @@ impl Naive {
                     || record.kind.starts_with("waiting")
                     || ["early", "expired_fan_in"].contains(&&*record.kind)
             };
-            if keeps_open && self.record_at(namespace, &put.key).is_some_and(is_open) {
+            if keeps_open
+                && self
+                    .join_record_at(namespace, &put.key)
+                    .is_some_and(is_open)
+            {
                 return Ok(0);
             }
             self.relay_removal(namespace, &put.key, "", keeps_open)?;
@@ -101,7 +105,7 @@ impl Naive {
     /// Before an event's record is deleted, turns its waiting message into a delayed message in
     /// that message's own partition, so that the wait still times out.
     fn detach_waiter(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
-        let Some(Record { kind, body }) = self.record_at(namespace, &put.key) else {
+        let Some(Record { kind, body }) = self.join_record_at(namespace, &put.key) else {
             return Ok(());
         };
         let Some(due_ms @ 1..) = body["due_ms"].as_u64() else {

@@ -19,7 +19,7 @@ impl Naive {
         id: &str,
         due_ms: u64,
     ) -> Result<bool, Refusal> {
-        let Some(Record { mut kind, mut body }) = self.record_at(namespace, id) else {
+        let Some(Record { mut kind, mut body }) = self.join_record_at(namespace, id) else {
             return Ok(false);
         };
         let home = Home::new(namespace, true);
@@ -84,8 +84,12 @@ impl Naive {
             })
             .filter(|(.., record)| record.kind == "waiting" && record.body["queue"] == queue)
             .collect();
-        let limit =
-            TIMERS_WITHDRAWN_MAX.div_ceil(self.whole_queue(namespace, queue)?.subs.len().max(1));
+        let limit = TIMERS_WITHDRAWN_MAX.div_ceil(
+            self.queue_in_any_partition(namespace, queue)?
+                .subs
+                .len()
+                .max(1),
+        );
         let home = Home::new(namespace, true);
         for (key, due_ms, mut record) in waiters.drain(..limit.min(waiters.len())) {
             if self.cancel_timer(&home, &record.body, &key)?.is_some() {

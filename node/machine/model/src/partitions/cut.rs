@@ -58,7 +58,7 @@ impl Sub {
 
     /// The first message from before the partitioning that the other partitions wait for. One check
     /// skips at most `skips_left` parked messages.
-    fn first_before_cut(&self, skips_left: &mut u64) -> Option<u64> {
+    fn first_awaited_old_position(&self, skips_left: &mut u64) -> Option<u64> {
         let unchecked = self.cut.checked..self.cut.position;
         let unfinished = self.open().filter(|row| row.at != At::Done);
         for row in unfinished.filter(|row| unchecked.contains(&row.position)) {
@@ -113,7 +113,7 @@ impl Queue {
         let before = self.waiting_subs().count();
         let mut skips_left = CUT_PARKED_MAX;
         for sub in self.waiting_subs() {
-            match sub.first_before_cut(&mut skips_left) {
+            match sub.first_awaited_old_position(&mut skips_left) {
                 Some(position) => sub.cut.checked = position,
                 None => sub.release_cut(),
             }
@@ -139,7 +139,10 @@ impl Naive {
         // Ignore a refusal: if an outbox to another partition is full, the next check tells the
         // other partitions to start delivering.
         let _ = self.atomically(|own| {
-            if own.whole_queue(namespace, name)?.release_finished_cuts() {
+            if own
+                .queue_in_any_partition(namespace, name)?
+                .release_finished_cuts()
+            {
                 let definition = own.definition(namespace, name);
                 let count = definition.partitions;
                 own.send_definition(namespace, definition, count)?;

@@ -122,7 +122,7 @@ impl Naive {
             }
             let mut before = own.definition(namespace, name);
             let reply = own.dispatch(&bound)?;
-            if let Ok(queue) = own.whole_queue(namespace, name) {
+            if let Ok(queue) = own.queue_in_any_partition(namespace, name) {
                 queue.extend_cut(&before);
             }
             own.check_partitionable(namespace, name)?;
@@ -163,7 +163,7 @@ impl Naive {
             } else {
                 own.create_queue(&command.create)?
             };
-            let queue = own.whole_queue(namespace, name)?;
+            let queue = own.queue_in_any_partition(namespace, name)?;
             let before = queue.partitioning.map_or(0, |row| row.count);
             match reply {
                 Reply::QueueCreated { created: false, .. } if before == command.partitions => {
@@ -216,7 +216,7 @@ impl Naive {
             space.key_partitions = count;
             self.set_space(namespace, space);
         }
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         let row = queue.partitioning.unwrap_or_default();
         queue.partitioning = Some(Partitioning {
             count,
@@ -357,7 +357,7 @@ impl Naive {
                 ..names
             })?;
         }
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         queue.partitioning = Some(Partitioning {
             count: wanted.partitions,
             own: partition(namespace),
@@ -380,8 +380,9 @@ impl Naive {
         }
         for sub in wanted.subs.into_iter().filter(|sub| !old.contains(sub)) {
             let exists = old.iter().any(|old| old.name == sub.name);
-            self.whole_queue(namespace, name)?.settings.priorities &=
-                exists || wanted.queue.priorities;
+            self.queue_in_any_partition(namespace, name)?
+                .settings
+                .priorities &= exists || wanted.queue.priorities;
             self.adopt_sub(place, sub, exists)?;
         }
         let names = UpdateQueue {
@@ -465,7 +466,9 @@ impl Naive {
             paused: is_paused,
         })?;
         let (namespace, queue, name) = names();
-        let sub = self.whole_queue(&namespace, &queue)?.sub(&name)?;
+        let sub = self
+            .queue_in_any_partition(&namespace, &queue)?
+            .sub(&name)?;
         sub.cut.position = cut;
         sub.cut.is_held = cut != 0;
         sub.cut.token_floor = token_floor;

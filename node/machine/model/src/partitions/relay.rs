@@ -46,7 +46,9 @@ impl Naive {
             "" => 0,
             name => match self.queue(&command.namespace, name) {
                 Ok(queue) => queue.id,
-                Err(missing) => return self.discard_routed(command, passed, missing),
+                Err(missing) => {
+                    return self.handle_relay_to_missing_queue(command, passed, missing);
+                }
             },
         };
         if command.cargo() == Cargo::Placed {
@@ -99,7 +101,7 @@ impl Naive {
         let sent = self
             .transit
             .span
-            .filter(|_| command.cargo() != Cargo::Definitions && !self.is_passing());
+            .filter(|_| command.cargo() != Cargo::Definitions && !self.is_passing_through());
         let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
         if next > before.next {
             let marker = self.transit.markers.entry(key).or_default();
@@ -146,7 +148,7 @@ impl Naive {
 
     /// Keeps a deleted queue's relay progress markers from before version 7, so that its messages
     /// are not received twice.
-    pub(crate) fn keep_older_markers(&mut self, queue: u64, name: &str) {
+    pub(crate) fn keep_legacy_relay_markers(&mut self, queue: u64, name: &str) {
         for (&(space, id, source, cargo), marker) in &self.transit.markers {
             if self.has_joins && id == queue && cargo == Cargo::Unplaced {
                 let next = self
@@ -162,7 +164,12 @@ impl Naive {
     /// Handles messages relayed to a queue that does not exist. Those routed by an exchange are
     /// discarded, and those numbered below `passed` were already received. The rest are refused, to
     /// be retried.
-    fn discard_routed(&mut self, command: &Relay, passed: u64, missing: Refusal) -> Outcome {
+    fn handle_relay_to_missing_queue(
+        &mut self,
+        command: &Relay,
+        passed: u64,
+        missing: Refusal,
+    ) -> Outcome {
         let gone = Vec::from_iter(
             command
                 .parcels
@@ -304,7 +311,7 @@ impl Naive {
                 .with_source(Source::Client, |own| own.transact(&routing))
                 .map(|_| true);
         }
-        let is_passing = self.is_passing();
+        let is_passing = self.is_passing_through();
         let queue = self.queue(namespace, name)?;
         let stays = !is_passing || queue.partitioning.is_none();
         queue

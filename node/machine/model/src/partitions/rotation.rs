@@ -15,7 +15,7 @@ impl Naive {
     }
 
     /// The next partition in round-robin order that can accept messages, or else this one.
-    pub(super) fn next_in_turn(
+    pub(super) fn next_round_robin_partition(
         &mut self,
         namespace: &str,
         name: &str,
@@ -25,7 +25,7 @@ impl Naive {
         if !self.has_joins {
             return Ok(row.turn);
         }
-        let queue_id = self.whole_queue(namespace, name)?.id;
+        let queue_id = self.queue_in_any_partition(namespace, name)?.id;
         let down = self
             .transit
             .avoided

@@ -104,7 +104,7 @@ impl Naive {
         messages: &[Bytes],
         is_full: bool,
     ) -> Result<Vec<PositionRun>, Refusal> {
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         let queue_id = queue.id;
         let limit = queue.settings.max_bytes;
         let is_workflow = queue.settings.workflow();
@@ -126,7 +126,7 @@ impl Naive {
         let homes: Vec<Option<u32>> = messages.iter().map(home).collect::<Result<_, _>>()?;
         let rotates = self.transit.placing != Placing::Local && homes.contains(&None);
         let turn = if rotates {
-            self.next_in_turn(namespace, name, row, is_full)?
+            self.next_round_robin_partition(namespace, name, row, is_full)?
         } else {
             row.own
         };
@@ -135,7 +135,7 @@ impl Naive {
         for (home, message) in homes.iter().zip(messages) {
             batches.entry(*home).or_default().push(message.clone());
         }
-        let here = (!self.is_passing()).then_some(row.own);
+        let here = (!self.is_passing_through()).then_some(row.own);
         let local = here
             .and_then(|own| batches.remove(&own))
             .unwrap_or_default();
@@ -170,7 +170,8 @@ impl Naive {
         }
         if rotates {
             let turn = (turn + 1) % row.count;
-            self.whole_queue(namespace, name)?.partitioning = Some(Partitioning { turn, ..row });
+            self.queue_in_any_partition(namespace, name)?.partitioning =
+                Some(Partitioning { turn, ..row });
         }
         let position = |home: &u32| {
             if Some(*home) == here {
@@ -241,12 +242,12 @@ impl Naive {
     }
 
     /// Whether this partition lacks the queue, and so relays its messages to partition 0.
-    pub(crate) fn must_relay_to_first(&self, namespace: &str, queue: &str) -> bool {
+    pub(crate) fn must_relay_to_partition_zero(&self, namespace: &str, queue: &str) -> bool {
         partition(namespace) > 0 && !self.queues.contains_key(&path(namespace, queue))
     }
 
     /// Relays messages to partition 0. Without a queue name, they are routed by subject there.
-    pub(crate) fn relay_to_first(
+    pub(crate) fn relay_to_partition_zero(
         &mut self,
         namespace: &str,
         queue: &str,
@@ -262,9 +263,9 @@ impl Naive {
         Ok(vec![RELAYED; messages.len()])
     }
 
-    /// Publishes by subject in another partition, using the subject routes that partition 0 has
-    /// reported.
-    pub(crate) fn route_as_reported(
+    /// Publishes by subject from a partition other than 0, using the subject routes that partition
+    /// 0 has reported.
+    pub(crate) fn publish_along_reported_routes(
         &mut self,
         command: &Transact,
         nth: u32,
@@ -292,8 +293,8 @@ impl Naive {
             let attributes = batch.iter().fold(0, |all, it| {
                 all | quorate_machine::message::attributes(&decode(it))
             });
-            let positions = match self.must_relay_to_first(&command.namespace, queue) {
-                true => self.relay_to_first(&command.namespace, queue, &batch)?,
+            let positions = match self.must_relay_to_partition_zero(&command.namespace, queue) {
+                true => self.relay_to_partition_zero(&command.namespace, queue, &batch)?,
                 false => self.publish_to(&command.namespace, queue, &batch, attributes)?,
             };
             placed.push(Placed {
@@ -379,7 +380,9 @@ impl Naive {
         }
         let keys = self.space(&command.namespace)?.key_partitions;
         for queue in leased {
-            let row = self.whole_queue(&command.namespace, queue)?.partitioning;
+            let row = self
+                .queue_in_any_partition(&command.namespace, queue)?
+                .partitioning;
             if let Some(Partitioning {
                 count: partitions, ..
             }) = row.filter(|row| row.count != keys)

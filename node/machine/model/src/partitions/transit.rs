@@ -168,7 +168,7 @@ impl Naive {
     }
 
     /// Whether a partition has anything waiting to be relayed to another partition.
-    pub(crate) fn has_parcels(&self, namespace: &str) -> bool {
+    pub(crate) fn has_pending_relays(&self, namespace: &str) -> bool {
         let is_own =
             |way: &Way| way.namespace == plain(namespace) && way.source == partition(namespace);
         self.transit
@@ -186,7 +186,7 @@ impl Naive {
 
     /// Whether another partition already accepted the messages being published, and they only pass
     /// through this one.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_passing_through(&self) -> bool {
         self.has_joins && self.transit.placing == Placing::Passing
     }
 
@@ -197,7 +197,7 @@ impl Naive {
     }
 
     pub(crate) fn check_outbox_capacity(&self, way: &Way) -> Result<(), Refusal> {
-        if self.is_passing() {
+        if self.is_passing_through() {
             return Ok(());
         }
         let parcels = self

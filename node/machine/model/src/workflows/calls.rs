@@ -119,7 +119,7 @@ impl Naive {
         step: &Address,
     ) -> Result<Vec<PositionRun>, Refusal> {
         let is_relayed = self.transit.source != Source::Client;
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         let mut outcome = outcome_of(step, partition(namespace), queue.namespace);
         let is_workflow = queue.settings.workflow();
         let (queue, sub) = match queue.sub(&step.subscription) {
@@ -137,11 +137,14 @@ impl Naive {
         self.collect_finished();
         let position = stored.first_position;
         let known = self
-            .call_at(queue, sub, position)
+            .awaited_step_at(queue, sub, position)
             .map(|call| step_identity(&call.outcome));
         let is_done = self.sub_of(queue, sub).row(position).at == At::Done;
         let has_own_id = Message::decode(messages[0].clone()).is_ok_and(|it| it.id == step.id);
-        let child = self.whole_queue(namespace, name)?.runs.get_mut(&position);
+        let child = self
+            .queue_in_any_partition(namespace, name)?
+            .runs
+            .get_mut(&position);
         let at_once = match child {
             _ if !stored.duplicate && is_done => rejected_outcome(
                 &outcome,
@@ -160,7 +163,7 @@ impl Naive {
                 return Ok(positions);
             }
             _ if known == Some(step_identity(&outcome)) => {
-                self.call_at(queue, sub, position)
+                self.awaited_step_at(queue, sub, position)
                     .expect("it is known")
                     .outcome = outcome;
                 return Ok(positions);
@@ -203,7 +206,13 @@ impl Naive {
 
     /// After a seek, moves the awaited workflow steps from the position `start` on to the
     /// subscription's new id.
-    pub(crate) fn migrate_calls_from(&mut self, queue: u64, before: u32, after: u32, start: u64) {
+    pub(crate) fn migrate_awaited_steps_from(
+        &mut self,
+        queue: u64,
+        before: u32,
+        after: u32,
+        start: u64,
+    ) {
         for call in &mut self.calls {
             if (call.queue, call.sub) == (queue, before) && call.position >= start {
                 call.sub = after;
@@ -211,7 +220,12 @@ impl Naive {
         }
     }
 
-    pub(crate) fn call_at(&mut self, queue: u64, sub: u32, position: u64) -> Option<&mut Call> {
+    pub(crate) fn awaited_step_at(
+        &mut self,
+        queue: u64,
+        sub: u32,
+        position: u64,
+    ) -> Option<&mut Call> {
         let mut calls = self.calls.iter_mut();
         calls.find(|call| (call.queue, call.sub, call.position) == (queue, sub, position))
     }
@@ -225,13 +239,13 @@ impl Naive {
         position: u64,
         report: Result<Bytes, String>,
     ) {
-        if let Some(call) = self.call_at(queue, sub, position) {
+        if let Some(call) = self.awaited_step_at(queue, sub, position) {
             call.outcome = reported_outcome(&call.outcome, report);
         }
     }
 
     /// After a purge, moves only the leased workflow steps to the subscription's new id.
-    pub(crate) fn keep_leased_calls(&mut self, queue: u64, before: u32, after: u32) {
+    pub(crate) fn keep_leased_workflow_steps(&mut self, queue: u64, before: u32, after: u32) {
         let mut calls = std::mem::take(&mut self.calls);
         for call in calls
             .iter_mut()

@@ -204,7 +204,7 @@ impl Queue {
 
     /// Postpones a finished workflow run's expiry, because its unread signals cannot be forwarded.
     /// Returns false if it has no such signals.
-    pub(crate) fn renew_run(&mut self, position: u64, now_ms: u64) -> bool {
+    pub(crate) fn postpone_run_expiry(&mut self, position: u64, now_ms: u64) -> bool {
         let run = self.run_mut(position);
         run.ended_ms = Some(now_ms);
         run.entries

@@ -12,7 +12,7 @@ use crate::partitions::partition;
 use crate::time::TEN_YEARS_MS;
 
 impl Naive {
-    pub(crate) fn record_run(
+    pub(crate) fn update_run_journal(
         &mut self,
         namespace: &str,
         record: &Record,

@@ -46,7 +46,7 @@ impl Naive {
         address: &Address,
     ) -> Result<Vec<PositionRun>, Refusal> {
         let is_relayed = self.transit.source != Source::Client;
-        let queue = self.whole_queue(namespace, name)?;
+        let queue = self.queue_in_any_partition(namespace, name)?;
         match address.kind() {
             AddressKind::Step => {
                 queue.check_messages(messages, attributes)?;
@@ -78,7 +78,7 @@ impl Naive {
         let now_ms = self.now_ms;
         let can_refuse =
             self.transit.source == Source::Client && address.kind() != AddressKind::CancelChild;
-        let queue = self.whole_queue(namespace, workflow)?;
+        let queue = self.queue_in_any_partition(namespace, workflow)?;
         let position = queue.find_run(&address.run);
         let signal = Entry {
             name: address.name.clone(),
@@ -125,8 +125,8 @@ impl Naive {
         address: &Address,
     ) -> bool {
         self.collect_finished();
-        let is_passing = self.is_passing();
-        let Ok(queue) = self.whole_queue(namespace, workflow) else {
+        let is_passing = self.is_passing_through();
+        let Ok(queue) = self.queue_in_any_partition(namespace, workflow) else {
             return false;
         };
         let stays = !is_passing || queue.partitioning.is_none();
@@ -141,7 +141,7 @@ impl Naive {
             return false;
         };
         let (queue, sub) = queue.default_sub_mut().ids();
-        let parent = self.call_at(queue, sub, position);
+        let parent = self.awaited_step_at(queue, sub, position);
         address.kind() != AddressKind::CancelChild
             || parent.map(|call| call.outcome.caller.clone()) == address.caller
     }
@@ -158,13 +158,13 @@ impl Naive {
         let now_ms = self.now_ms;
         let kind = address.kind();
         let (queue, sub) = self
-            .whole_queue(namespace, workflow)?
+            .queue_in_any_partition(namespace, workflow)?
             .default_sub_mut()
             .ids();
         let parent = self
-            .call_at(queue, sub, position)
+            .awaited_step_at(queue, sub, position)
             .map(|call| call.outcome.caller.clone());
-        let queue = self.whole_queue(namespace, workflow)?;
+        let queue = self.queue_in_any_partition(namespace, workflow)?;
         let run = &queue.runs[&position];
         if let Some(state) = finished_state(run) {
             let is_repeat = state == RunState::Cancelled && kind != AddressKind::Resume;

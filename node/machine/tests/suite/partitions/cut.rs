@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// Partitions the queue, and publishes a message to partition 1.
-    fn cut_and_publish(&mut self) {
+    fn partition_queue_and_publish(&mut self) {
         self.define(partition_keeping_key_order());
         self.define(publish("", "jobs", &messages_for(1, "n")));
     }
@@ -130,7 +130,7 @@ impl Cluster {
 fn new_partitions_wait_for_the_backlog_and_continue_its_tokens() {
     let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a"), with_key("a")]));
-    cluster.cut_and_publish();
+    cluster.partition_queue_and_publish();
     cluster.define(publish("", "jobs", &messages_for(0, "later")));
     for position in [1, 2] {
         cluster.check_cut();
@@ -171,7 +171,7 @@ fn only_keyed_subscriptions_with_a_backlog_wait() {
     }
     cluster.define(publish("", "jobs", &[with_key("a")]));
     cluster.settle_held(0, 1, Settled::Ack);
-    cluster.cut_and_publish();
+    cluster.partition_queue_and_publish();
     let waits = ["", "slow", "unordered"].map(|sub| cluster.awaited_position(1, sub).is_some());
     assert_eq!(waits, [false, true, false]);
     assert_eq!(cluster.lease_with_credit(1, 1)[0].token, 2);
@@ -181,7 +181,7 @@ fn only_keyed_subscriptions_with_a_backlog_wait() {
 fn keyed_subscription_that_is_created_during_the_hold_waits_too() {
     let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a")]));
-    cluster.cut_and_publish();
+    cluster.partition_queue_and_publish();
     cluster.define(CreateSub {
         queue: "jobs".into(),
         name: "late".into(),
@@ -209,7 +209,7 @@ fn parked_messages_hold_the_partitions_only_if_they_hold_their_key() {
     ] {
         let mut cluster = cluster_with_keyed_queue(on_exhausted);
         cluster.define(publish("", "jobs", &[with_key("a")]));
-        cluster.cut_and_publish();
+        cluster.partition_queue_and_publish();
         cluster.settle_held(0, 1, Settled::Park);
         cluster.check_cut();
         assert_eq!(
@@ -281,7 +281,7 @@ fn many_parked_messages_take_several_checks() {
     let count = 2 * CUT_PARKED_MAX as usize + 1;
     cluster.define(publish("", "jobs", &vec![Message::default(); count]));
     cluster.settle_held(0, count as u32, Settled::Park);
-    cluster.cut_and_publish();
+    cluster.partition_queue_and_publish();
     cluster.check_cut();
     assert_eq!(cluster.lease_with_credit(1, 1), []);
     cluster.check_cut();
@@ -315,7 +315,7 @@ fn format_version_6_still_needs_remap_keys() {
 fn a_seek_keeps_the_hold() {
     let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a")]));
-    cluster.cut_and_publish();
+    cluster.partition_queue_and_publish();
     for at in [0, 1] {
         let seek = Seek {
             namespace: partition_namespace(at),

@@ -34,7 +34,7 @@ impl Served {
     /// Lists a partition's message outboxes to other partitions, each with the sequence number of
     /// its first batch that the target has not accepted. Skips outboxes that are blocked by a
     /// quota.
-    fn oldest_unsent(&self, namespace: &str) -> Vec<(Outbound, u64)> {
+    fn oldest_unsent_per_outbox(&self, namespace: &str) -> Vec<(Outbound, u64)> {
         let state = self.shard.state().read();
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
         outboxes.retain(|outbox| {
@@ -51,8 +51,8 @@ impl Served {
 
     /// Flags the relayed changes to fan-ins and events whose resulting messages could overtake this
     /// partition's unsent messages for the same queue.
-    pub(super) fn mark_overtaking(&self, joins: &Outbound, steps: &mut [Parcel]) {
-        let unsent = self.oldest_unsent(&bind(&joins.namespace, joins.source));
+    pub(super) fn flag_overtaking_join_steps(&self, joins: &Outbound, steps: &mut [Parcel]) {
+        let unsent = self.oldest_unsent_per_outbox(&bind(&joins.namespace, joins.source));
         if unsent.is_empty() {
             return;
         }
@@ -78,7 +78,7 @@ impl Served {
     ) -> Result<RelayResponse, CommandError> {
         // Wait for a read barrier, because a new leader may not have applied the batch yet.
         self.shard.read(|_| ()).await?;
-        let mut unsent = self.oldest_unsent(&question.namespace);
+        let mut unsent = self.oldest_unsent_per_outbox(&question.namespace);
         unsent.retain(|(outbox, _)| {
             outbox.queue == question.queue
                 && (outbox.cargo == Cargo::Unplaced || outbox.target == question.source)
@@ -94,7 +94,7 @@ impl Served {
 impl Service {
     /// Truncates a relay command before the first message that must wait for another partition's
     /// earlier messages. Fails with the reason if nothing is left to send.
-    pub(super) async fn truncate_at_held(
+    pub(super) async fn truncate_at_held_message(
         &self,
         served: &Served,
         outbox: &Outbound,

@@ -83,7 +83,7 @@ impl Service {
         );
         let each = distinct
             .iter_mut()
-            .map(|join| self.find_home(served, context.namespace(), join))
+            .map(|join| self.find_join_partition(served, context.namespace(), join))
             .collect();
         let checked = probe::check_all(each).await;
         for join in &mut all.joins {
@@ -98,14 +98,15 @@ impl Service {
         probe::fail_unless_committed(shard, all, error).await
     }
 
-    async fn find_home(
+    async fn find_join_partition(
         &self,
         served: &Served,
         namespace: &str,
         join: &mut Join,
     ) -> Result<(), CommandError> {
         let own = split(namespace).1.unwrap_or(0);
-        self.check_no_removal(served, namespace, join).await?;
+        self.check_no_removal_in_transit(served, namespace, join)
+            .await?;
         // If this partition already knows where the fan-in or event is stored, skip the probe: the
         // state machine validates the change.
         let local =

@@ -38,7 +38,7 @@ impl Served {
 
     /// Waits briefly for the batches that this partition passed on to reach their final partitions,
     /// unless they are blocked. Returns those that have not arrived.
-    pub(super) async fn await_onward(
+    pub(super) async fn await_final_delivery(
         &self,
         outbox: &Relay,
         parcels: &[u64],

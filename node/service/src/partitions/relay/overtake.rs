@@ -82,7 +82,7 @@ impl Service {
         held: &BTreeSet<u64>,
     ) -> bool {
         loop {
-            let numbers = first_of_sequences(page, held);
+            let numbers = numbers_free_to_overtake(page, held);
             let turns = self.await_relay_limit(served, outbox, outbox.target).await;
             let turn = turns.acquire().await;
             let command = Relay {
@@ -115,7 +115,7 @@ impl Service {
 
 /// The sequence numbers of the batches that may be relayed out of order, because no earlier batch
 /// in `page` or `held` shares one of their hashed ordering keys.
-fn first_of_sequences(page: &[Queued], held: &BTreeSet<u64>) -> Vec<u64> {
+fn numbers_free_to_overtake(page: &[Queued], held: &BTreeSet<u64>) -> Vec<u64> {
     let mut seen = BTreeSet::<u64>::new();
     let mut numbers = Vec::new();
     for parcel in page {
@@ -148,6 +148,6 @@ mod tests {
             sequences: sequences.to_vec(),
         };
         let page = Vec::from_iter((0..).zip(parcels).map(queued));
-        assert_eq!(first_of_sequences(&page, &[4].into()), [2, 5]);
+        assert_eq!(numbers_free_to_overtake(&page, &[4].into()), [2, 5]);
     }
 }

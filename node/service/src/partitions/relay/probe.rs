@@ -122,7 +122,9 @@ impl Service {
         context.permit_command(&all.permission_outline(context.namespace()).into())?;
         let each: Vec<_> = outlines
             .into_iter()
-            .map(|((queue, messages), message)| self.probe_one(context, queue, messages, message))
+            .map(|((queue, messages), message)| {
+                self.probe_message(context, queue, messages, message)
+            })
             .collect();
         let subjects = futures::stream::iter(each)
             .buffered(CONCURRENCY_MAX)
@@ -134,7 +136,7 @@ impl Service {
                 for queue in joined {
                     let encoded = placeholder_message().encode_to_vec().into();
                     match self
-                        .probe_one(context, queue, encoded, placeholder_message())
+                        .probe_message(context, queue, encoded, placeholder_message())
                         .await
                     {
                         Err(CommandError::Refused(_)) => {}
@@ -227,7 +229,7 @@ impl Service {
             .map_err(|_| Unavailable::ShardDown(first))
     }
 
-    async fn probe_one(
+    async fn probe_message(
         &self,
         context: &Context,
         queue: String,

@@ -92,7 +92,7 @@ impl Service {
 
     /// Checks that a change to a fan-in or event would not overtake its relayed removal. While
     /// partition 0 is down, the change waits only for other partitions' removals and signals.
-    pub(super) async fn check_no_removal(
+    pub(super) async fn check_no_removal_in_transit(
         &self,
         served: &Served,
         namespace: &str,
@@ -215,7 +215,7 @@ pub(super) async fn answer(
     let deadline = Instant::now() + ARRIVAL_WAIT;
     for outbox in &outboxes {
         let mut end = u64::MAX;
-        while let Some(last) = last_unaccepted(served, outbox, question, end)? {
+        while let Some(last) = last_unaccepted_join_step(served, outbox, question, end)? {
             if Instant::now() >= deadline {
                 return Ok(RelayResponse {
                     next: probe::IN_TRANSIT,
@@ -237,7 +237,7 @@ pub(super) async fn answer(
 /// Finds the last relayed change to a fan-in or event, numbered below `end`, that matches the probe
 /// and that the target has not accepted. Accepted changes are skipped, because they stay in the
 /// outbox for as long as their messages wait for a full queue.
-fn last_unaccepted(
+fn last_unaccepted_join_step(
     served: &Served,
     outbox: &Outbound,
     question: &Join,

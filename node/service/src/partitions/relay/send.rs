@@ -189,11 +189,11 @@ impl Service {
         let mut command = served.build_relay(outbox, target, &numbers);
         let mut ready = Ok(());
         if outbox.cargo == Cargo::Joins {
-            served.mark_overtaking(outbox, &mut command.parcels);
+            served.flag_overtaking_join_steps(outbox, &mut command.parcels);
         } else if command.parcels.iter().any(|parcel| parcel.is_behind) {
             drop(turn);
             ready = self
-                .truncate_at_held(served, outbox, &mut command.parcels)
+                .truncate_at_held_message(served, outbox, &mut command.parcels)
                 .await;
             turn = turns.acquire().await;
         }

@@ -207,7 +207,7 @@ impl Service {
         }
         let mut pending = Vec::new();
         if outbox.cargo().is_passed_on() {
-            pending = served.await_onward(&outbox, &numbers).await?;
+            pending = served.await_final_delivery(&outbox, &numbers).await?;
         }
         if !pending.is_empty() && (onward.is_some() || planted(Bug::OnwardBlocksSource)) {
             return Err(CommandError::InTransit(

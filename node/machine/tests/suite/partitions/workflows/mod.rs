@@ -158,7 +158,7 @@ impl Cluster {
     /// Builds the journal update of a worker that holds the workflow run and has seen its whole
     /// journal.
     #[track_caller]
-    fn record_of(&self, at: u32, name: &str, id: &str, then: Then) -> Record {
+    fn journal_update_for(&self, at: u32, name: &str, id: &str, then: Then) -> Record {
         let details = self.details(at, name, id);
         let position = details.run.position;
         let lease = self
@@ -178,7 +178,7 @@ impl Cluster {
 
     #[track_caller]
     fn record(&self, id: &str, then: Then) -> Record {
-        self.record_of(0, FLOW, id, then)
+        self.journal_update_for(0, FLOW, id, then)
     }
 
     #[track_caller]

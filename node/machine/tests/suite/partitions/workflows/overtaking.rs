@@ -10,7 +10,7 @@ use quorate_machine::reply::{Refusal, Reply};
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, partition_namespace, partitioned, publish, transact};
-use super::steps::beyond_the_quota;
+use super::steps::cluster_over_byte_quota;
 use super::{
     FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker,
     workflow,
@@ -44,7 +44,7 @@ impl Cluster {
 /// A cluster in which workflow run `a` has filled the quota, so that the start of run `b` waits in
 /// an outbox of partition 1.
 fn cluster_with_blocked_start() -> (Cluster, Outbound) {
-    let mut cluster = beyond_the_quota(18);
+    let mut cluster = cluster_over_byte_quota(18);
     let start = transact(&partition_namespace(1), FLOW, &[input("b", "")]);
     cluster.ok(1, start);
     cluster.drain();
@@ -108,7 +108,10 @@ fn child_overtakes_and_shares_a_sequence_only_with_starts_of_its_key() {
     let start = transact(&partition_namespace(1), FLOW, &[input("c", "anna")]);
     cluster.ok(1, start);
     for (id, key) in [("free", "bob"), ("behind", "anna")] {
-        let record = record_transaction(1, cluster.record_of(1, "parent", "p", Then::Continue));
+        let record = record_transaction(
+            1,
+            cluster.journal_update_for(1, "parent", "p", Then::Continue),
+        );
         cluster.ok(1, with_step(record, FLOW, input(id, key)));
     }
     let (page, _) = read::queued(cluster.store(1), &outbox.key, 0).expect("memory works");

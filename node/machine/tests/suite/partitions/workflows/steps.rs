@@ -225,7 +225,7 @@ fn only_its_parent_cancels_a_child_and_gets_its_ending() {
     }
     let last = Record {
         text: "undone".into(),
-        ..cluster.record_of(0, "ship", "child", Then::Cancel)
+        ..cluster.journal_update_for(0, "ship", "child", Then::Cancel)
     };
     cluster.ok(0, record_transaction(0, last));
     assert_eq!(outcome(&cluster, "parent"), (Rejected, "undone".into()));
@@ -259,7 +259,10 @@ fn step_does_not_take_over_a_run_that_it_did_not_start() {
         if has_ended {
             cluster.ok(
                 0,
-                record_transaction(0, cluster.record_of(0, "pay", "theirs", Then::Complete)),
+                record_transaction(
+                    0,
+                    cluster.journal_update_for(0, "pay", "theirs", Then::Complete),
+                ),
             );
         }
         cluster.start("a", "");
@@ -282,7 +285,7 @@ fn repeated_step_gets_the_result_of_its_finished_child() {
     call_step(&mut cluster, "a", "pay", "own");
     let last = Record {
         value: "7".into(),
-        ..cluster.record_of(0, "pay", "own", Then::Complete)
+        ..cluster.journal_update_for(0, "pay", "own", Then::Complete)
     };
     cluster.ok(0, record_transaction(0, last));
     call_step(&mut cluster, "a", "pay", "own");
@@ -373,7 +376,7 @@ fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
 
 /// A cluster with a byte quota of 10,000, a queue `bank`, and a workflow run `a` whose journal has
 /// `mib` MiB.
-pub(super) fn beyond_the_quota(mib: usize) -> Cluster {
+pub(super) fn cluster_over_byte_quota(mib: usize) -> Cluster {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
     cluster.start("a", "");
@@ -403,7 +406,7 @@ pub(super) fn beyond_the_quota(mib: usize) -> Cluster {
 
 #[test]
 fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
-    let mut cluster = beyond_the_quota(18);
+    let mut cluster = cluster_over_byte_quota(18);
     cluster.ok(
         1,
         transact(&partition_namespace(1), "bank", &[input("relayed", "")]),
@@ -415,13 +418,13 @@ fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
 #[test]
 fn relayed_starts_and_signals_have_a_bounded_reserve() {
     for (mib, runs, signals) in [(2, 2, 20), (18, 1, 1)] {
-        let mut cluster = beyond_the_quota(mib);
+        let mut cluster = cluster_over_byte_quota(mib);
         for _ in 0..20 {
             cluster.ok(1, send(1, 0, address(AddressKind::Signal, "a")));
         }
         cluster.drain();
         assert_eq!(cluster.details(0, FLOW, "a").run.unread, signals);
-        let mut cluster = beyond_the_quota(mib);
+        let mut cluster = cluster_over_byte_quota(mib);
         cluster.ok(
             1,
             transact(&partition_namespace(1), FLOW, &[input("b", "")]),
@@ -433,7 +436,7 @@ fn relayed_starts_and_signals_have_a_bounded_reserve() {
 
 #[test]
 fn children_leave_part_of_the_reserve_to_other_steps() {
-    let mut cluster = beyond_the_quota(0);
+    let mut cluster = cluster_over_byte_quota(0);
     let mut accepted = |queue: &str| {
         let attempts = (0..20).take_while(|number| {
             let message = Message {
