@@ -16,34 +16,36 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, Table, key};
 use crate::undo::Undo;
 
-/// A store wrapper that updates the digest on every write and counts the rows touched.
-/// [`Digested::finish`] writes the digest.
+/// A store wrapper that keeps the state's digest (checksum) current on every write, and counts the
+/// rows touched. [`Digested::finish`] stores the digest.
 pub(crate) struct Digested<'a, S> {
     store: &'a mut S,
     sum: u128,
     scratch: Vec<u8>,
     touched: Cell<u64>,
-    /// The most recently read chunks, newest last. Chunk rows are long and are read repeatedly:
-    /// once per message, or alternately as the first and last chunk of a lease.
+    /// Caches the most recently read chunks (stored message batches), newest last. Their rows are
+    /// long, and are often read repeatedly, such as once per message.
     memos: RefCell<Vec<Memo>>,
-    /// Caches whether the garbage table is empty, as it usually is. That saves a lookup for each
-    /// kind of pending work. `None` until the first lookup.
+    /// Caches whether the table of pending garbage collection is empty, as it usually is. That
+    /// saves a lookup for each kind of pending work. `None` until the first lookup.
     garbage_empty: Cell<Option<bool>>,
     /// The digest as of [`Digested::begin`]. Set only while writes can be rolled back.
     sum_before: Option<u128>,
     undo: Undo,
 }
 
-/// Whether writes verify the old value that the caller passes. Too expensive for production.
+/// Whether each write checks that the old value its caller passes matches the store. Too expensive
+/// for production.
 const CHECKS_WRITES: bool = crate::CHECKS;
 
-/// Enough to hash most rows without growing the buffer.
+/// The initial size of the buffer in which rows are hashed: enough for most rows.
 const SCRATCH_BYTES: usize = 512;
 
-/// The maximum number of cached chunks.
+/// The maximum number of chunks (stored message batches) in the read cache.
 const MEMOS_MAX: usize = 4;
 
-/// A cached chunk row. No other row lies between `key` and `until`. See [`Read::remember`].
+/// A cached row that holds a chunk (a stored message batch). No other row lies between `key` and
+/// `until`. See [`Read::remember`].
 struct Memo {
     key: Bytes,
     value: Bytes,
@@ -77,7 +79,8 @@ impl<'a, S: Store> Digested<'a, S> {
         self.touched.get()
     }
 
-    /// Charges `rows` to the work budget, for work that touches no row.
+    /// Charges the cost of `rows` rows to the Raft entry's work budget, for work that is not a row
+    /// access.
     pub(crate) fn charge_rows(&self, rows: u64) {
         self.touched.set(self.touched.get() + rows);
     }
@@ -99,7 +102,8 @@ impl<'a, S: Store> Digested<'a, S> {
         }
     }
 
-    /// Whether `from..to` lies within the garbage table and that table is empty.
+    /// Whether the key range `from..to` lies within the table of pending garbage collection, and
+    /// that table is empty.
     pub(crate) fn is_garbage_empty(&self, from: &[u8], to: &[u8]) -> Result<bool, StoreError> {
         if from.first() != Some(&(Table::Garbage as u8)) {
             return Ok(false);
@@ -115,7 +119,8 @@ impl<'a, S: Store> Digested<'a, S> {
         Ok(self.last_garbage()?.is_none())
     }
 
-    /// The last row of the garbage table. The read is not charged.
+    /// The last row in the table of pending garbage collection. The read is not charged to the work
+    /// budget.
     pub(crate) fn last_garbage(&self) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         let all = key::all(Table::Garbage);
         let last = self.store.last(&all, &all.end())?;
@@ -199,9 +204,9 @@ impl<'a, S: Store> Digested<'a, S> {
         self.store.delete(key)
     }
 
-    /// Removes a body row without reading it, since the digest excludes bodies. After
-    /// [`Digested::begin`], the removal is deferred until [`Digested::commit`]; no other row refers
-    /// to the body by then.
+    /// Removes a row of message bodies without reading it, since the digest excludes those. After
+    /// [`Digested::begin`], the removal waits until [`Digested::commit`], so a rollback need not
+    /// restore the row.
     pub(crate) fn forget_body(&mut self, key: &Key) -> Result<(), StoreError> {
         assert!(!(CHECKS_WRITES && is_digested(key)));
         self.charge_row_access(0);
@@ -338,7 +343,7 @@ pub(crate) fn stored(store: &impl Read) -> Result<u128, StoreError> {
     Ok(u128::from_be_bytes(bytes))
 }
 
-/// Computes a digest from a stream of rows.
+/// Computes the state's digest (checksum) from scratch, from a stream of rows.
 #[derive(Default)]
 pub struct Recount {
     sum: u128,

@@ -2,18 +2,20 @@
 //! followers discard them, and a new leader derives them again from the state when consumers resume
 //! their sessions.
 
-/// Identifies a KV key in [`Effect::KvChanged`]. A hash collision only causes a spurious wake-up.
+/// The hash that identifies a KV key in [`Effect::KvChanged`]. A collision only wakes a watcher
+/// needlessly.
 pub fn key_hash(key: &str) -> u64 {
     twox_hash::XxHash3_64::oneshot(key.as_bytes())
 }
 
-/// Identifies a message id in [`Effect::StatusChanged`].
+/// The hash that identifies a message id in [`Effect::StatusChanged`].
 pub fn id_hash(id: &str) -> u64 {
     crate::tables::hash::id_of(id) as u64
 }
 
-/// Identifies a workflow run's journal in [`Effect::StatusChanged`]. It differs from [`id_hash`],
-/// so that a new entry does not wake those who wait for the run's end.
+/// The hash that identifies a workflow run's journal in [`Effect::StatusChanged`]. It differs from
+/// [`id_hash`], so that appending to the journal does not wake clients that only wait for the run
+/// to end.
 pub fn journal_hash(id: &str) -> u64 {
     !id_hash(id)
 }
@@ -21,17 +23,17 @@ pub fn journal_hash(id: &str) -> u64 {
 /// `count` consecutive messages leased to one consumer with consecutive tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Lease {
-    /// Namespace of the queue.
+    /// The id of the queue's namespace.
     pub namespace: u32,
-    /// The queue.
+    /// The queue's id.
     pub queue: u64,
     /// Position of the first message.
     pub first_position: u64,
     /// The number of messages.
     pub count: u32,
-    /// Token of the first message; the others follow.
+    /// The lease token of the first message. The other messages have the following tokens.
     pub first_token: u64,
-    /// 1 for the first delivery.
+    /// The delivery attempt, counted from 1.
     pub attempt: u32,
     /// Whether the messages were leased before, even if that did not count as an attempt.
     pub redelivered: bool,
@@ -42,13 +44,15 @@ pub struct Lease {
 /// A side effect. Only the leader performs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Effect {
-    /// A session was attached. It must be ended eventually, even if its stream never opens.
+    /// A consumer session was attached. The leader must end it eventually, even if the consumer
+    /// never opens its delivery stream.
     Attached {
         /// The consumer session.
         consumer: u64,
-        /// The generation that its next [`crate::command::Detach`] must carry.
+        /// The session's generation, which the leader must put in the [`crate::command::Detach`]
+        /// that ends it.
         generation: u64,
-        /// How long the session outlives its stream, in milliseconds.
+        /// How long the session is kept after the consumer disconnects, in milliseconds.
         session_timeout_ms: u64,
     },
     /// Send these messages to the consumer.
@@ -70,25 +74,26 @@ pub enum Effect {
     },
     /// A KV key was written, was deleted or has expired: wake its watchers.
     KvChanged {
-        /// The namespace.
+        /// The id of the key's namespace.
         namespace: u32,
         /// [`key_hash`] of the key.
         key: u64,
     },
-    /// A message has finished, was parked or has new progress, in a subscription that keeps
-    /// statuses. Or a workflow run has finished, was parked, or was sent an entry.
+    /// Wake those who watch a message or a workflow run. The message has finished, was parked or
+    /// has new progress, in a subscription that keeps statuses. Or the run has finished or was
+    /// parked, or a journal entry, such as a signal, was sent to it.
     StatusChanged {
         /// [`id_hash`] or [`journal_hash`] of the message's id.
         id: u64,
     },
-    /// The session is over: close its stream.
+    /// The consumer session has ended: close its delivery stream.
     Ended {
         /// The consumer session.
         consumer: u64,
     },
-    /// The outboxes to other partitions have changed, so the leader may have parcels to relay.
+    /// An outbox to another partition has changed, so the leader may have batches to relay.
     InTransit,
-    /// A split has moved namespaces out of this shard or into it, or a running queue was
-    /// partitioned.
+    /// A shard split has moved namespaces out of this shard or into it, or an existing queue was
+    /// partitioned. Requests may now belong elsewhere.
     Moved,
 }

@@ -92,16 +92,16 @@ fn find<S: Store>(
     }
 }
 
-/// Whether some subscription has not finished the message. Messages published together usually
-/// finish together, so a completely finished batch is cached in `gone`. That avoids checking every
-/// subscription for each of its messages.
+/// Whether some subscription has not finished the message. `gone` caches the positions of a batch
+/// that all subscriptions have finished, which saves checking each of them again for the batch's
+/// other messages.
 fn is_in_queue<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     position: u64,
     gone: &mut Range<u64>,
 ) -> Result<bool, StoreError> {
-    // The chunk may have been deleted before its id rows.
+    // The message may already be deleted, since its id can stay in the index for longer.
     let Some(chunk) = chunk::at(&tx.rows, queue, position)? else {
         return Ok(false);
     };
@@ -138,7 +138,8 @@ fn is_in_queue<S: Store>(
 /// The encoded size of a (position, id) pair.
 pub(crate) const PAIR_BYTES: usize = 24;
 
-/// Encodes positions and ids for [`remove_pairs`].
+/// Encodes the positions and id hashes of deleted messages, for later removal from the id index by
+/// [`remove_pairs`].
 pub(crate) fn encode_pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
     let mut pairs = BytesMut::new();
     for (position, id) in ids {
@@ -148,8 +149,9 @@ pub(crate) fn encode_pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
     pairs.freeze()
 }
 
-/// Removes the id rows of a deleted chunk, or leaves them to ticks if the work budget is too small.
-/// Leftover rows are harmless, because they point to messages that are no longer in the queue.
+/// Removes the ids of deleted messages from the deduplication index, or leaves that to later ticks
+/// if the work budget is too small. Leftover ids are harmless, because they point to messages that
+/// are no longer in the queue.
 pub(crate) fn remove_chunk_ids<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -162,8 +164,8 @@ pub(crate) fn remove_chunk_ids<S: Store>(
     remove_pairs(tx, queue, pairs, u64::MAX).map(drop)
 }
 
-/// Removes the id rows of deleted messages until the entry has touched `until` rows. Returns the
-/// remaining pairs.
+/// Removes the ids of deleted messages from the deduplication index, until the Raft entry has
+/// touched `until` rows. Returns the (position, id) pairs that remain.
 pub(crate) fn remove_pairs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -23,8 +23,8 @@ use crate::tables::row::{self, Queue, Value};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
-/// The KV key that lists the latest relayed `Join`s that were rejected because they did not match
-/// the stored state of their fan-in or event.
+/// The KV key that lists the latest changes to fan-ins and events that were relayed from other
+/// partitions, but rejected because they did not match the stored state.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
 /// The maximum number of a fan-in's unfinished children to report.
 const MISSING_MAX: usize = 10;
@@ -35,10 +35,11 @@ const MISSING_MAX: usize = 10;
 pub(crate) enum Joining {
     No,
     Yes,
-    /// The message is exempt from the byte quota, which was checked when the fan-in or event began.
+    /// The message of a fan-in or event is exempt from the byte quota, which was checked when that
+    /// fan-in or event began.
     Exempt,
-    /// Like `Exempt`, but length limits do not apply either, because the message replaces the
-    /// delayed message that serves as an event's timer. Otherwise a queue full of timers would
+    /// Exempt from the byte quota and from the queue's length limits, because the message replaces
+    /// the delayed message that serves as an event's timer. Otherwise a queue full of timers would
     /// refuse the signals that end them.
     Replacing,
 }
@@ -79,18 +80,20 @@ pub(crate) enum Record {
         timeout: Continuation,
     },
     ExpiredFanIn(Children),
-    /// A wait for an event. Its timer is a delayed message in this partition.
+    /// A wait for an event. A delayed message in this partition serves as the timer for its
+    /// timeout.
     Waiting(Continuation),
-    /// A wait for an event that has no timer message. Either the queue refused the timer, or the
-    /// timer would have used up this partition's limits for another partition's message.
+    /// A wait for an event, without the delayed message that usually serves as its timer. Either
+    /// the queue refused that message, or it belongs to another partition and would have used up
+    /// this one's limits.
     WaitingWithoutTimer(Continuation),
-    /// The event was signalled before there was a waiter.
+    /// The event was signalled before anyone waited for it.
     Early(String),
     /// The event was signalled after the wait had timed out.
     Late(String),
     Delivered,
-    /// This partition has relayed a `Join` for this key to the partition that stores the join's
-    /// state. Treated as if there were no record.
+    /// A marker that this partition has relayed a change to the fan-in or event, whose state is in
+    /// another partition. Treated as if the key were absent.
     Relayed,
 }
 
@@ -115,19 +118,21 @@ pub(crate) struct Continuation {
     /// delayed message, which becomes due by itself.
     #[serde(default)]
     pub(crate) due_ms: u64,
-    /// The partition that stores the join's state, as `namespace@partition`. It is kept here
-    /// because a timeout has no command that names the partition.
+    /// The partition that stores the state of the fan-in or event, as `namespace@partition`. It is
+    /// kept here because a timeout has no command that names the partition.
     #[serde(default)]
     pub(crate) namespace: String,
-    /// For a waiter without a timer: its queue's [`epoch`] when the wait began, if the queue
-    /// existed.
+    /// The id and purge count ([`epoch`]) that the target queue had when the wait began, if it
+    /// existed. Only a wait without a timer message needs them, to notice a purge or deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
-    /// The position of the delayed message that serves as the wait's timer. Its id is not enough to
-    /// find it, because a late message of the previous wait may take over that id.
+    /// The position of the delayed message that serves as the timer of a wait for an event. The
+    /// message's id is not enough to find it, because a late message of the previous wait may take
+    /// over that id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timer: Option<u64>,
-    /// When the wait was cancelled, for a wait that has no timer message.
+    /// When the wait for the event was cancelled. Only set if the wait has no delayed message as
+    /// its timer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cancelled_ms: Option<u64>,
 }
@@ -138,7 +143,8 @@ pub(crate) fn epoch(id: QueueId, queue: &Queue) -> [u64; 2] {
     [id.queue, queue.waiter_purges]
 }
 
-/// The value stored under [`REJECTED_KEY`]: a count and the latest rejections, oldest first.
+/// The value stored under [`REJECTED_KEY`]: how many relayed changes to fan-ins and events were
+/// rejected, and the latest of them, oldest first.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Rejections {
     pub(crate) count: u64,
@@ -212,8 +218,8 @@ impl Continuation {
         }
     }
 
-    /// Whether the waiter's queue was neither purged nor deleted since the wait began. `epoch` is
-    /// the queue's current epoch, if the queue exists.
+    /// Whether the target queue was neither purged nor deleted since the wait for the event began.
+    /// `epoch` is the queue's current id and purge count, if it exists.
     pub(crate) fn is_current(&self, epoch: Option<[u64; 2]>) -> bool {
         self.epoch.is_none() || self.epoch == epoch
     }
@@ -238,7 +244,8 @@ impl Record {
         }
     }
 
-    /// Whether the record is an incomplete fan-in, or an event that lacks its signal or its waiter.
+    /// Whether this is an incomplete fan-in, or an event that was only signalled or only waited
+    /// for.
     pub(crate) fn is_open(&self) -> bool {
         self.open_children().is_some()
             || matches!(
@@ -247,8 +254,8 @@ impl Record {
             )
     }
 
-    /// Whether the record survives a transaction that deletes it and also reports a child or a
-    /// signal for it. Without the record, late children would restart the fan-in.
+    /// Whether this fan-in or event survives a transaction that deletes its key and also reports a
+    /// finished child or a signal for it. Otherwise late children would restart the fan-in.
     pub(crate) fn survives_deletion(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
@@ -264,9 +271,9 @@ impl Record {
     }
 }
 
-/// Whether this message is published by a wait for an event. Such a message is deduplicated by the
-/// event's record instead of its id, because the previous wait's message for the same name may
-/// still be in the queue.
+/// Whether this is the message that a wait for an event publishes. It is deduplicated by the
+/// event's stored state instead of its id, because the message of an earlier wait with the same id
+/// may still be in the queue.
 pub(crate) fn is_waiter(message: &Message) -> bool {
     message.id.starts_with(EVENT_PREFIX)
         && message
@@ -275,20 +282,20 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
             .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// The hash that indexes a relayed `Join` in its outbox by the queue and key of its message. `None`
-/// if the message has no key.
+/// A hash of a queue and a message key. It finds the `Join`s that are waiting to be relayed and
+/// will publish a message with that key. `None` if the key is empty.
 pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
     (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
 
-/// The hash that indexes a relayed `Join` in its outbox by the name of its fan-in or event. The two
-/// low bits distinguish the kinds of tag on one parcel.
+/// A hash of a fan-in's or event's name. It finds the `Join`s for that name that are waiting to be
+/// relayed. The two low bits keep it distinct from the other hashes that index the same `Join`.
 pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
     lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
 }
 
-/// The second index tag of a relayed signal. It replaces the [`message_tag`], since a signal has no
-/// message.
+/// A hash that finds the signals for an event that are waiting to be relayed. A signal has no
+/// message, so it is indexed by this instead of a [`message_tag`].
 pub(crate) fn signal_tag(key: &str) -> u64 {
     name_tag(key, false) | 2
 }
@@ -327,8 +334,8 @@ pub(crate) fn reopens_fan_in(put: &Put, old: &[u8]) -> bool {
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
-/// Finds the waiter of the event `id` in this queue, if it waits without a timer or was cancelled
-/// while doing so.
+/// Finds a wait for the event `id` in this queue that has no delayed message as its timer, even if
+/// the wait was cancelled.
 pub(crate) fn untimed_waiter(
     rows: &impl Read,
     queue: QueueId,
@@ -355,8 +362,8 @@ pub(crate) enum Found {
 }
 
 impl Found {
-    /// Returns the stored record of the fan-in or event, if any. Refuses `join` if it does not
-    /// match that record.
+    /// Returns the stored state of the fan-in or event, if any. Refuses `join` if it does not match
+    /// that state.
     pub(crate) fn into_matching_record(self, join: &Join) -> Result<Option<Record>, Refusal> {
         let refuse = |problem: String| {
             Err(Refusal::Invalid {

@@ -14,8 +14,8 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, LaneId, SubId, Table, key, lane_page};
 use crate::versions::PAGED_LANES;
 
-/// A page below this size is merged into the next one, if the merged page still has space to grow.
-/// Part of the format.
+/// A page of per-key ordering state below this size is merged into the next page, if the result
+/// still has space to grow. Changing this changes the storage format.
 const PAGE_BYTES_MIN: usize = lane_page::BYTES_MAX / 4;
 
 /// Caches the pages of lanes (per-key ordering state) that a Raft entry has read. Lanes are written
@@ -30,9 +30,9 @@ pub(crate) struct LaneStore {
 }
 
 struct Page {
-    /// The lowest hash that the page is known to cover.
+    /// The lowest hash of a message key that this page is known to cover.
     from: u64,
-    /// Empty if the page is not stored.
+    /// The page as it is encoded in the store. Empty if it is not stored yet.
     stored: Bytes,
     changes: Vec<(u64, Option<Vec<u8>>)>,
 }
@@ -85,7 +85,8 @@ impl LaneStore {
         Ok(page)
     }
 
-    /// Drops the cached pages of a subscription whose rows may be deleted.
+    /// Drops a subscription's cached pages of per-key state, because its stored rows may be
+    /// deleted.
     pub(crate) fn forget(&mut self, sub: SubId) {
         self.has_singles.remove(&sub);
         self.pages.retain(|bound, _| bound.sub != sub);

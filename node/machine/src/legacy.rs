@@ -16,7 +16,8 @@ use crate::tables::key::Fields;
 use crate::tables::row::{self, Consumer, Counts, Namespace, Queue, Sub};
 use crate::tables::{Key, SubId, Table, key, time};
 
-/// The last fields of the old subscription row. The current format uses their tags for other types.
+/// The last fields of a subscription as the pre-version-1 release stored it. The current format
+/// uses their protobuf tags for other types.
 #[derive(Clone, PartialEq, prost::Message)]
 struct OldCounts {
     #[prost(uint64, tag = "19")]
@@ -29,8 +30,8 @@ struct OldCounts {
 
 type Done = Result<(), StoreError>;
 
-/// Rewrites a state in place, digest included. Messages, leases, positions and tokens stay as they
-/// are.
+/// Converts a state of the pre-version-1 release in place, digest included. Messages, leases,
+/// positions and tokens stay as they are.
 pub fn upgrade<S: Store>(store: &mut S) -> Done {
     let mut rows = Digested::open(store)?;
     for_each_row(&mut rows, &key::all(Table::Held), |rows, key, value| {
@@ -93,7 +94,7 @@ fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: 
     let id = Fields::of(key).sub()?;
     let now_ms = time::now_ms(rows)?;
     let old: OldCounts = row::decode(key, value.clone())?;
-    // Fields are stored in the order of their tags.
+    // Protobuf fields are stored in tag order, so the old format's extra fields are at the end.
     let mut sub: Sub = row::decode(
         key,
         value.slice(..value.len().saturating_sub(old.encoded_len())),

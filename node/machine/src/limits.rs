@@ -6,60 +6,64 @@ pub use quorate_terms::limits::*;
 /// Longest key of a row, in bytes; LMDB allows 511.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// Deleted queue names that a namespace remembers individually; see `tombstone.rs`.
+/// The maximum deleted queues per namespace whose last position and lease token are remembered by
+/// name, so that a recreated queue does not reuse them. See `tombstone.rs`.
 pub const TOMBSTONES_MAX: u64 = 100_000;
 
-/// An entry's work budget, in rows touched: about 4 to 8 ms of one core. Once it is spent, the
-/// entry finishes what it has begun and leaves deferrable work to the next one.
+/// A Raft entry's work budget, in stored rows read or written: about 4 to 8 ms of one core. Once it
+/// is spent, the entry finishes what it has begun and leaves deferrable work to the next one.
 pub const ENTRY_ROWS: u64 = 8192;
 
-/// A tick's share of the work budget. While much work is due, ticks run back to back, and every
-/// publish may have to wait for one.
+/// The work budget of a tick (a Raft entry that runs due timers), in rows touched. It is small
+/// because ticks run back to back while much is due, and every publish may have to wait for one.
 pub const TICK_ROWS: u64 = 2048;
 
-/// An entry takes no more commands once their total [`crate::command::Op::weight`] exceeds this. A
-/// single command may weigh more.
+/// The leader adds no more commands to a Raft entry once their total estimated cost
+/// ([`crate::command::Op::weight`]) exceeds this. A single command may cost more.
 pub const ENTRY_WEIGHT: u64 = 24_576;
 
 /// The row limit for atomic work whose cost depends on the state: a transaction, or the id lookups
 /// of a publish. A command that exceeds it is refused.
 pub const COMMAND_ROWS_MAX: u64 = 16_384;
 
-/// The maximum messages in a chunk if each has its own rows (for its id, its expiry or the
-/// latest-per-key index). Those rows are all deleted with the chunk, in one entry. Publishing this
-/// many such messages also uses up an entry's work budget, so follow-up work for the rest of the
-/// batch is left to ticks.
+/// The maximum messages in one chunk (stored batch) if each also has index rows, for its id, its
+/// expiry or latest-per-key retention. One Raft entry must be able to delete all those rows with
+/// the chunk. Publishing this many also uses up an entry's work budget, so follow-up work for the
+/// rest of the batch is left to ticks.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
-/// The maximum messages in a chunk that the publishes of one entry share. It is small because one
-/// unfinished message keeps the whole chunk stored.
+/// The maximum messages in a chunk (stored batch) that combines several publishes of one Raft
+/// entry. It is small because one unfinished message keeps the whole chunk stored.
 pub const JOINED_MESSAGES_MAX: usize = 256;
-/// The byte limit of a chunk that publishes share.
+/// The maximum size of a chunk (stored batch) that combines several publishes.
 pub const JOINED_BYTES_MAX: usize = 256 * 1024;
 /// A row of a queue's trace takes no more message lifecycle events once it reaches this size.
 pub const TRACE_ROW_BYTES: usize = 16 * 1024;
 
-/// Rows that an entry may always touch to trim traces.
+/// Rows that a Raft entry may touch to trim queues' message traces, even if its work budget is
+/// spent.
 pub const TRACE_ROWS_MIN: u64 = 32;
 
 /// Bytes that one trace query scans before it returns a position to continue from.
 pub const TRACE_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Every this many bytes of a row count as one more row against the work budget.
+/// A long row costs more against a Raft entry's work budget: one extra row for every this many
+/// bytes.
 pub const LONG_ROW_BYTES: usize = 4096;
 
 /// A workflow run without unread signals accepts one signal of up to this size, even if that
 /// exceeds the byte quota.
 pub const SIGNAL_RESERVE_BYTES: u64 = 4096;
 
-/// Once an entry has copied this many bytes of a namespace's workflow inputs into journals, it
-/// postpones further commands for that namespace's runs.
+/// Once a Raft entry has copied this many bytes of a namespace's workflow inputs into journals, it
+/// postpones further commands for that namespace's workflow runs.
 pub const ENTRY_INPUT_BYTES: u64 = 8 << 20;
 
-/// Rows that a tick may always touch to garbage-collect deleted queues, regardless of other work.
+/// Rows that a tick may touch to garbage-collect deleted queues, even if its work budget is spent.
 pub const SWEEP_ROWS_MIN: u64 = 256;
 
-/// Rows that an entry may always touch to forward messages, regardless of other work.
+/// Rows that a Raft entry may touch to forward messages to dead-letter queues, even if its work
+/// budget is spent.
 pub const FORWARD_ROWS_MIN: u64 = 1024;
 
 /// Before version 6: the maximum messages that wait to be forwarded, in all namespaces. Further
@@ -73,27 +77,30 @@ pub const PENDING_COPIES_MAX: u64 = 100_000;
 /// their targets.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Maximum number of a namespace's routed message copies that wait for their first delivery
-/// attempt. Further large fan-outs are refused.
+/// The maximum copies of routed messages in a namespace that wait for later Raft entries to store
+/// them in their queues. Beyond it, large fan-outs are refused.
 pub const FAN_OUT_PENDING_MAX: u64 = 1_000_000;
 /// Rows that routing the messages of one transaction may touch: enough for [`FAN_OUT_MAX`] queues.
 pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
 /// The maximum message copies that exchanges may make from one batch.
 pub const ROUTED_COPIES_MAX: u64 = 8 * COMMAND_ROWS_MAX;
-/// The rows budgeted for each queue in a fan-out. It limits how many queues get a message in the
-/// entry that routes it.
+/// The estimated cost, in rows, of storing a routed message in one queue. It decides how many
+/// queues of a fan-out get the message in the Raft entry that routes it.
 pub const ROWS_PER_COPY: u64 = 16;
 /// A body of at least this size is stored only once if it reaches several queues.
 pub const SHARED_BYTES_MIN: usize = 16 * 1024;
 
-/// Shortest wait before a blocked outbox is tried again.
+/// The shortest wait before retrying an outbox whose messages could not be stored in their target
+/// queue.
 pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
-/// Longest wait before a blocked outbox is tried again.
+/// The longest wait before retrying an outbox whose messages could not be stored in their target
+/// queue.
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
-/// If a queue has more outboxes than this, their retry intervals grow in proportion. That bounds
-/// the queue's total retry rate.
+/// If a queue has more outboxes of blocked dead letters and copies than this, their retry intervals
+/// grow in proportion. That bounds the queue's total retry rate.
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
-/// The maximum header names used to sort one queue's waiting dead letters into separate outboxes.
+/// A queue's blocked dead letters wait in separate outboxes, by the headers that route them. This
+/// is the maximum number of header names used for that.
 pub const CLASS_HEADERS_MAX: usize = 64;
 /// How long the automatic deletion of a queue is postponed while its dead letters or other copies
 /// wait for their targets.
@@ -106,14 +113,16 @@ pub const TOPOLOGY_OVERHEAD_BYTES: u64 = 128;
 /// Maximum number of users recorded as owners of one binding or dead-letter exchange.
 pub const OWNERS_MAX: usize = 8;
 
-/// Rows that an entry may always touch to assign messages, regardless of other work.
+/// Rows that a Raft entry may touch to lease messages to consumers, even if its work budget is
+/// spent.
 pub const ASSIGN_ROWS_MIN: u64 = 2048;
 
-/// Acknowledged receipt rows that a publish may always delete. Beyond the work budget, the rest is
-/// left to the next publish.
+/// How many rows of acknowledged receipts a publish may delete even if the work budget is spent.
+/// The next publish deletes the rest.
 pub const RECEIPTS_DROPPED_MIN: u64 = 64;
 
-/// Rows that a publish or a queue update may always touch to enforce retention.
+/// Rows that a publish or a queue update may touch to enforce retention, even if the work budget is
+/// spent.
 pub const RETAIN_ROWS_MIN: u64 = 2048;
 
 /// The highest node id.
@@ -146,26 +155,28 @@ pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
 pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
 /// The maximum changes to a namespace's partitioned queues that may wait to reach a partition.
 pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
-/// The maximum parcels (batches for other partitions) that one Raft entry creates. Beyond it,
-/// commands that would add parcels are postponed.
+/// The maximum batches for other partitions that one Raft entry creates. Beyond it, commands that
+/// would add more are postponed.
 pub const ENTRY_PARCELS_MAX: u64 = 2048;
 /// The maximum queues that a transaction reaches through exchanges, in a partition other than 0.
 pub const PARTITION_FAN_OUT_MAX: u64 = 1000;
-/// The maximum parcels that one command relays or trims.
+/// The maximum batches that one command relays to another partition, or deletes after they have
+/// arrived.
 pub const RELAY_PARCELS_MAX: usize = 256;
-/// The maximum bytes that one command relays, unless its first parcel is larger.
+/// The maximum bytes that one command relays to another partition, unless its first batch alone is
+/// larger.
 pub const RELAY_BYTES: usize = 256 << 10;
 
 /// The maximum messages in one `Append`. They need consecutive offsets, so the leader cannot split
 /// them.
 pub const APPEND_MESSAGES_MAX: usize = 65_536;
-/// The limit on messages in one `Append` to a queue that touches rows for each message. It is
-/// librdkafka's default.
+/// The maximum messages in one `Append` if the queue's settings cause work for each message. It is
+/// librdkafka's default batch size.
 pub const APPEND_INDEXED_MESSAGES_MAX: usize = 10_000;
 /// Bytes charged to the quota for a producer's state in a partition.
 pub const APPENDER_BYTES: u64 = 256;
-/// A namespace at its byte quota can still begin transactions while its producers use less than
-/// this.
+/// A namespace at its byte quota can still begin Kafka transactions while the state of its
+/// producers takes less than this.
 pub const APPENDERS_RESERVE_BYTES: u64 = 256 * APPENDER_BYTES;
 /// Bytes of failure reasons and progress reports that a namespace may store even when it is at its
 /// byte quota.
@@ -176,21 +187,22 @@ pub const KV_RESERVE_KEYS: u64 = 16_384;
 /// The number of bytes by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
 /// quota.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
-/// Maximum time for which a new record is exempt from compaction when its namespace is near its
-/// byte quota.
+/// When a namespace is near its byte quota, a new Kafka record is exempt from log compaction for at
+/// most this long.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
 /// By how much forwarded copies of a compacted log's messages may exceed the byte quota, on top of
 /// the bytes that compaction is about to free.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much a batch of tombstones for a compacted log may exceed the byte quota.
 pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
-/// By how much one queue may exceed the byte quota before it refuses relayed messages of fan-ins
-/// and events. Those then wait in their outboxes.
+/// By how much one queue may exceed the byte quota to accept messages of fan-ins and events from
+/// other partitions. Beyond it, they wait to be relayed.
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
-/// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
+/// For this long after a data loss, a new log queue starts above all earlier offsets instead of at
+/// 0, since clients may still hold those.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
-/// How often to recheck a log whose next chunk has an event time in the future, or is too new to be
-/// compacted.
+/// How often retention rechecks a log whose next batch has a timestamp in the future, or is too new
+/// to be compacted.
 pub const RETAIN_RECHECK_MS: u64 = 60_000;
 /// How many of a producer's latest batches a partition remembers, to recognize retries.
 pub const APPENDER_BATCHES: usize = 5;
@@ -199,22 +211,24 @@ pub const APPENDER_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 /// The maximum size of a log queue's encoded settings.
 pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 
-/// Messages without a key avoid a partition whose outbox has made no progress for this long.
+/// Messages without a key are not assigned to a partition if relaying to it has made no progress
+/// for this long.
 pub const STALLED_OUTBOX_MS: u64 = 1000;
-/// When a source partition asks whether its relayed parcels have been passed on to their final
-/// partitions, one query names at most this many parcels.
+/// The maximum relayed batches in one query that asks whether they have reached their final
+/// partitions.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
-/// The extra delay on an event's timer message if the waiting message belongs to another partition.
-/// It lets the timeout cancel the timer and relay that message before the timer is delivered here.
+/// A wait for an event uses a delayed copy of its message as a timer. If the message belongs to
+/// another partition, the copy is delayed by this much more, so that the timeout can cancel it and
+/// relay the message before the copy is delivered here.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
-/// How long an event's timeout is postponed if a subscription has not yet scanned the delayed
-/// message that serves as its timer.
+/// How long an event's timeout is postponed if the delayed message that serves as its timer cannot
+/// be cancelled yet, because a subscription has not scanned it.
 pub const JOIN_RETRY_MS: u64 = 20;
-/// Maximum number of event timers (delayed messages) removed from a queue in one attempt to set its
-/// limits. A timer counts once for each subscription.
+/// Giving a queue limits first removes the delayed messages that serve as event timers for other
+/// partitions. One attempt removes at most this many, counted once per subscription.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
-/// If a new `latest` subscription takes longer than this to reach a partition, it starts there at
-/// its creation time instead.
+/// If a new subscription that starts at `latest` takes longer than this to reach a partition, it
+/// starts there at its creation time instead, so that it misses no message.
 pub const DEFINITION_LATE_MS: u64 = 1000;
 
 /// The highest configurable limit on the entries of a workflow run's journal.
@@ -230,17 +244,18 @@ pub const KEEP_RUNS_MS_MIN: u64 = 1000;
 /// Messages and KV keys written by workflow steps may use up to twice the byte quota, plus this
 /// many bytes.
 pub const STEPS_RESERVE_BYTES: u64 = 16 << 20;
-/// Rows that a Raft entry may always touch to deliver the outcomes of workflow steps and to clean
-/// up journals.
+/// Rows that a Raft entry may touch to deliver the outcomes of workflow steps and to clean up
+/// journals, even if its work budget is spent.
 pub const WORKFLOW_ROWS_MIN: u64 = 1024;
-/// Maximum number of workflow runs that a discard job ends at a time. Ending one may copy its input
-/// to its journal.
+/// The maximum parked workflow runs that a background discard ends at a time. It is small because
+/// ending one may copy its input to its journal.
 pub const RUNS_DISCARDED_MAX: u64 = 8;
 /// The maximum rows in one `Import` command of a shard split.
 pub const IMPORT_ROWS_MAX: usize = 1024;
 
-/// How often partition 0 checks whether a newly partitioned queue has finished its old messages.
+/// How often partition 0 of a newly partitioned queue checks whether the messages from before the
+/// partitioning are finished.
 pub const CUT_CHECK_MS: u64 = 250;
-/// The maximum parked messages to skip in one check of whether a newly partitioned queue has
-/// finished its old messages.
+/// The maximum parked messages to skip in one check of whether a queue has finished the messages
+/// from before it was partitioned.
 pub const CUT_PARKED_MAX: u64 = 512;

@@ -18,7 +18,7 @@ pub struct Message {
     /// The routing subject, such as `orders.eu.created`; may be empty.
     #[prost(string, tag = "3")]
     pub subject: String,
-    /// Names and values, in the producer's order.
+    /// The message's headers, in the order that the producer gave them.
     #[prost(message, repeated, tag = "4")]
     pub headers: Vec<Header>,
     /// The payload.
@@ -46,7 +46,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// The values of the headers of this name.
+    /// The values of all headers with this name.
     pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Bytes> {
         self.headers
             .iter()
@@ -81,16 +81,17 @@ impl Message {
 /// these fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RecordFields {
-    /// See [`Message::key`].
+    /// The Kafka record's key: the same field as [`Message::key`].
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
     /// The record's event time. If absent, the publish time is used.
     #[prost(sint64, optional, tag = "100")]
     pub time_ms: Option<i64>,
-    /// The key is empty rather than null.
+    /// Set if the Kafka record's key is empty rather than null.
     #[prost(bool, tag = "101")]
     pub has_empty_key: bool,
-    /// The body is null rather than empty. In a compacted log, such a record deletes its key.
+    /// Set if the Kafka record's value is null rather than empty. In a compacted log, such a record
+    /// deletes its key.
     #[prost(bool, tag = "102")]
     pub has_null_body: bool,
     /// The indexes of the headers whose values are null.
@@ -138,8 +139,8 @@ pub const IDENTIFIED: u32 = 32;
 /// Attribute flag: the producer chose the message's partition.
 pub const ASSIGNED: u32 = 64;
 
-/// The flags for the fields of a message that a queue must inspect, for
-/// [`crate::command::Publish::attributes`].
+/// The attribute flags of a message: which optional fields, such as a key or a delay, a queue must
+/// act on. See [`crate::command::Publish::attributes`].
 pub fn attributes(message: &Message) -> u32 {
     let flag = |is: bool, flag: u32| if is { flag } else { 0 };
     flag(!message.key.is_empty(), KEYED)

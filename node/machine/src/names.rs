@@ -48,7 +48,7 @@ impl<'a> Name<'a> {
         })
     }
 
-    /// Like [`Name::of`], but an empty name means `default`.
+    /// Validates a name like [`Name::of`], but an empty name means `default`.
     pub(crate) fn or_default(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
         if name.is_empty() {
             Ok(Name::DEFAULT)
@@ -66,7 +66,8 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// Like [`Name::namespace`], but `name` must already be in its stored form.
+    /// Validates a namespace name like [`Name::namespace`], but without converting it: `name` must
+    /// already be in its stored form.
     pub(crate) fn stored_namespace(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
         match partitions::split(name) {
             (_, Some(1..)) => Self::namespace(field, name),
@@ -101,8 +102,8 @@ impl<'a> Name<'a> {
     }
 }
 
-/// A name that a user can have. The rule allows the subject names that identity providers issue,
-/// and a name fits in an HTTP header as part of a token.
+/// A valid user name. The naming rule allows the subject names that identity providers issue, and
+/// keeps a name usable in an HTTP header as part of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UserName<'a>(&'a str);
 
@@ -128,7 +129,7 @@ impl<'a> UserName<'a> {
     }
 }
 
-/// A name that a producer session can have.
+/// A valid name of a producer session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerName<'a>(&'a str);
 
@@ -158,7 +159,7 @@ impl<'a> ProducerName<'a> {
     }
 }
 
-/// The name of a consumer session.
+/// A valid name of a consumer session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SessionName<'a>(&'a [u8; SESSION_NAME_BYTES]);
 
@@ -183,7 +184,7 @@ impl<'a> SessionName<'a> {
     }
 }
 
-/// A key of the KV.
+/// A valid key of the key-value store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KvKey<'a>(&'a str);
 

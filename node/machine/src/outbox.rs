@@ -19,8 +19,8 @@ use crate::tables::{Blocked, Key, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// Whether an outbox exists for the same source and target, so that the copies in `of` must wait
-/// behind it.
+/// Whether earlier copies from the same queue to the same target are blocked in an outbox, so that
+/// the copies in `of` must wait behind them.
 pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, StoreError> {
     Ok(tx.rows.get(&key::outbox(of))?.is_some())
 }
@@ -34,7 +34,8 @@ pub(crate) fn has_outbound<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<
         && (pending > inbound || tx.unsent.iter().any(|one| one.source() == id)))
 }
 
-/// Appends copies to their outbox. `blocked` matters only for a new outbox.
+/// Appends dead letters or other copies to the outbox for their source and target, to be retried
+/// later. The reason `blocked` matters only if this creates the outbox.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     mut of: Unsent,
@@ -97,8 +98,8 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
     tx.rows.delete(place)
 }
 
-/// Schedules an outbox's next attempt. The wait is as long as the outbox has been blocked so far,
-/// so the interval doubles each time.
+/// Schedules the next retry of a blocked outbox. The wait is as long as the outbox has been blocked
+/// so far, so the interval doubles each time.
 pub(crate) fn schedule<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,
@@ -125,7 +126,7 @@ pub(crate) fn schedule<S: Store>(
     )
 }
 
-/// Removes the first `count` copies from one row of an outbox.
+/// Removes the first `count` pending message copies from one row of an outbox.
 pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     outbox: &mut Outbox,
@@ -153,8 +154,8 @@ pub(crate) fn remove<S: Store>(
     shared::unpin(tx, of.body())
 }
 
-/// Backpressure: refuses a client's publish if the queue has too many pending copies, or if the
-/// publish would overtake earlier ones that wait for space in the queue.
+/// Backpressure: refuses a client's publish if too many of the queue's dead letters and other
+/// copies wait for their targets, or if it would overtake copies that wait for space in this queue.
 pub(crate) fn check_backpressure(queue: &Queue) -> Result<(), Refusal> {
     if queue.inbound == 0 && !is_full(queue) {
         return Ok(());

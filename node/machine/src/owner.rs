@@ -20,12 +20,12 @@ use crate::tables::row::{self, Caller, Heir, OwnedBinding, Owner};
 use crate::tx::Tx;
 use crate::versions::{JOINS, OUTBOXES, OWNERS};
 
-/// The longest chain of deleted users that is followed to find an owner's heir. A longer chain has
-/// no heir.
+/// A deleted user's exchanges and bindings pass to the user who deleted the account, who may be
+/// deleted in turn. This is the longest such chain that is followed. A longer one has no heir.
 const HEIRS_MAX: usize = 16;
 
-/// The owner to record for a rule, route or topology that the current command creates in a
-/// namespace.
+/// The owner to record for a forward rule, route, exchange or binding that the current command
+/// creates. Messages later flow through it with that user's permissions.
 pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
     let namespace = if namespace.is_empty() {
         "default"
@@ -39,7 +39,8 @@ pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner
     })
 }
 
-/// Like [`current`], but also keeps the earlier owners that still exist.
+/// The current command's user as an owner, like [`current`], plus the earlier owners that still
+/// exist.
 pub(crate) fn with_earlier_owners<S: Store>(
     tx: &Tx<'_, S>,
     namespace: &str,
@@ -74,14 +75,18 @@ pub(crate) fn user(rows: &impl Read, id: u64) -> Result<Option<(String, row::Use
     Ok(row::get(rows, &key::user(valid))?.map(|user| (name, user)))
 }
 
-/// Caches the grants of owners. By default a deleted user has none.
+/// Caches the grants of the users who own forward rules, routes and bindings. By default a deleted
+/// user has none.
 #[derive(Default)]
 pub(crate) struct Owners {
-    /// Lists of grants, by user id. A request must be permitted by every list of the user.
+    /// Each user's lists of grants, by user id. A deleted user can have a second list, that of its
+    /// heir, and every list must permit a request.
     known: BTreeMap<u64, Vec<Vec<Grant>>>,
-    /// If set, heirs stand in for deleted users, and bindings need a grant on their target.
+    /// If set, a deleted owner's permissions pass to the user who deleted the account, and a
+    /// binding's owner needs a grant on its target.
     is_current_topology: bool,
-    /// If set, a grant on the topics of a binding's key can replace a grant on its source exchange.
+    /// If set, a binding's owner needs no grant on the source exchange if it has one on the topics
+    /// that the binding key matches.
     has_topic_grants: bool,
 }
 
@@ -173,7 +178,7 @@ impl Owners {
 }
 
 /// A user's grants. With `inherits`, a deleted user keeps its last grants, limited to those of its
-/// first heir that still exists.
+/// heir: the nearest existing user in the chain of who deleted whom.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);

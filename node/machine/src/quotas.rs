@@ -32,7 +32,7 @@ pub(crate) fn check_bytes(namespace: &Namespace, more: u64) -> Result<(), Refusa
     check_bytes_with_allowance(namespace, more, 0)
 }
 
-/// Like [`check_bytes`], but the quota may be exceeded by `allowance`.
+/// Refuses `more` bytes like [`check_bytes`], but the byte quota may be exceeded by `allowance`.
 pub(crate) fn check_bytes_with_allowance(
     namespace: &Namespace,
     more: u64,
@@ -49,7 +49,8 @@ pub(crate) fn check_bytes_with_allowance(
     }
 }
 
-/// Like [`check_bytes_with_allowance`], with the current command's allowance.
+/// Refuses bytes that exceed the byte quota plus the current command's allowance. See
+/// [`check_bytes_with_allowance`].
 pub(crate) fn check_stored<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -81,7 +82,8 @@ pub(crate) fn draining_allowance<S: Store>(
             .any(|one| one.queue.is_empty() || one.queue == EXCHANGES)
     };
     // A fan-in or event can add a message without a quota check, and the next transaction may turn
-    // those bytes into KV keys. Stop that cycle once keys and records alone fill the quota.
+    // those bytes into KV keys. Stop that cycle once the data other than messages fills the quota
+    // by itself.
     let lasting = stored
         .saturating_sub(counts.bytes)
         .saturating_sub(counts.pinned_bytes)
@@ -104,8 +106,9 @@ pub(crate) fn draining_allowance<S: Store>(
     })
 }
 
-/// Whether the quotas on queues and subscriptions apply. Partition 0 checks them for the others,
-/// where a refusal would hold up every later definition.
+/// Whether this partition enforces the quotas on the number of queues and subscriptions. Partition
+/// 0 checks them for the others, where a refusal would block every later relayed change of
+/// settings.
 pub(crate) fn definition_quotas_apply(version: u32, namespace: &str) -> bool {
     let partition = quorate_terms::partitions::split(namespace).1;
     version < crate::versions::JOINS || partition.unwrap_or(0) == 0

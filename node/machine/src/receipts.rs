@@ -19,22 +19,26 @@ use crate::tables::{Key, key};
 use crate::tx::Tx;
 use crate::versions::BATCHED;
 
-/// Sequence numbers per page. Part of the format.
+/// How many consecutive sequence numbers share one stored page of receipts. Changing this changes
+/// the storage format.
 const PAGE_NUMBERS: u64 = 32;
-/// A longer receipt has a row of its own, which bounds the size of a page.
+/// The longest receipt that is stored in a shared page. A longer one has a row of its own, which
+/// bounds the size of a page.
 const PAGED_BYTES_MAX: usize = 256;
 
-/// The receipts that an entry has read or added, by producer, until [`write`].
+/// The transaction receipts that a Raft entry has read or added, by producer. They are cached until
+/// [`write`].
 #[derive(Default)]
 pub(crate) struct Receipts(BTreeMap<u64, Session>);
 
 #[derive(Default)]
 struct Session {
-    /// Whether some receipt has a row of its own; `None` until that is looked up.
+    /// Whether some receipt of the producer has its own row instead of being in a shared page.
+    /// `None` until that is looked up.
     has_singles: Option<bool>,
     pages: BTreeMap<u64, Page>,
-    /// The number up to which receipts are acknowledged, and so can be deleted. `None` until the
-    /// entry adds a receipt.
+    /// The sequence number up to which the producer has acknowledged its receipts, which can
+    /// therefore be deleted. `None` until this Raft entry adds a receipt.
     acked: Option<u64>,
 }
 
@@ -119,7 +123,8 @@ pub(crate) fn add_receipt<S: Store>(
     Ok(())
 }
 
-/// Writes the changed pages, and deletes the acknowledged receipts.
+/// Writes the changed pages of transaction receipts, and deletes the receipts that their producers
+/// have acknowledged.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     for (producer, session) in std::mem::take(&mut tx.receipts.0) {
         let Some(acked) = session.acked else { continue };

@@ -23,7 +23,7 @@ pub enum Problem {
         /// The maximum allowed.
         max: u64,
     },
-    /// Any other problem, as text.
+    /// Any other problem with the field, as text.
     #[error("{0}")]
     Other(String),
 }
@@ -78,7 +78,7 @@ pub enum Refusal {
     /// A field is out of its range.
     #[error("{field}: {problem}")]
     Invalid {
-        /// The field.
+        /// The name of the invalid field.
         field: &'static str,
         /// What is wrong with the field, including the allowed range.
         problem: Problem,
@@ -92,9 +92,9 @@ pub enum Refusal {
     /// A namespace cannot be deleted while it has queues or keys.
     #[error("the namespace is not empty: queues: {queues}, keys: {keys}")]
     NamespaceInUse {
-        /// The number of queues.
+        /// The number of queues that the namespace still has.
         queues: u64,
-        /// The number of keys.
+        /// The number of KV keys that the namespace still has.
         keys: u64,
     },
     /// A namespace cannot be deleted while it holds confirmed messages that wait to be relayed to
@@ -109,7 +109,7 @@ pub enum Refusal {
     QuotaReached {
         /// The resource that would exceed its quota.
         what: &'static str,
-        /// The quota.
+        /// The quota that would be exceeded.
         limit: u64,
     },
     /// No such queue.
@@ -121,9 +121,10 @@ pub enum Refusal {
     /// A deletion or exclusive use is refused because the object is in use.
     #[error("{name:?} has {what}")]
     InUse {
-        /// The queue, exchange or namespace.
+        /// The name of the queue, exchange or namespace that is in use.
         name: String,
-        /// `consumers`, `an exclusive consumer`, `messages`, `bindings` or `exchanges`.
+        /// What it still has: `consumers`, `an exclusive consumer`, `messages`, `bindings` or
+        /// `exchanges`.
         what: &'static str,
     },
     /// The named queue would miss the message, because the owner of its binding or route lacks
@@ -144,8 +145,8 @@ pub enum Refusal {
         /// The shard that is down.
         shard: u32,
     },
-    /// The message would overtake the message of an earlier `Join` that is stuck in transit between
-    /// partitions.
+    /// The message would overtake that of an earlier fan-in or event, which is stuck on its way to
+    /// another partition.
     #[error(
         "an earlier fan-in or event for this queue and key waits for a partition which is down or full"
     )]
@@ -164,7 +165,7 @@ pub enum Refusal {
     SettingsDiffer {
         /// True for a queue, false for a subscription.
         is_queue: bool,
-        /// Its name.
+        /// The name of the queue or subscription.
         name: String,
         /// The names of the settings that differ.
         settings: String,
@@ -178,7 +179,7 @@ pub enum Refusal {
     /// There is a user of that name.
     #[error("user {0:?} already exists")]
     UserExists(String),
-    /// No administrator with credentials would be left.
+    /// The change would leave no cluster administrator with credentials.
     #[error("the change would leave the cluster without an administrator")]
     LastAdmin,
     /// The user or its grants have changed since the command was authorized.
@@ -192,7 +193,7 @@ pub enum Refusal {
     RevisionChanged {
         /// The revision in the command.
         given: u64,
-        /// The settings' revision.
+        /// The current revision of the settings.
         current: u64,
     },
     /// A queue's last subscription cannot be deleted.
@@ -203,12 +204,12 @@ pub enum Refusal {
     OutOfRange {
         /// The position in the command.
         position: u64,
-        /// The first stored position.
+        /// The first position that the queue still stores.
         first: u64,
-        /// The position of the next message.
+        /// The position that the queue's next message will get.
         next: u64,
     },
-    /// No subscription has that message.
+    /// No subscription has a message at that position.
     #[error("no subscription has a message at position {0}")]
     UnknownMessage(u64),
     /// No message with that id is in the queue.
@@ -222,25 +223,26 @@ pub enum Refusal {
         /// The id in the request.
         id: String,
     },
-    /// The run has ended.
+    /// The workflow run has already ended.
     #[error("the run {id:?} has already ended as {state}")]
     RunFinished {
-        /// The run's id.
+        /// The workflow run's id.
         id: String,
-        /// How it ended.
+        /// How the workflow run ended.
         state: quorate_terms::workflows::RunState,
     },
-    /// The run's journal is at its limit.
+    /// The workflow run's journal is at its size limit.
     #[error("the journal of the run {id:?} is full: its limit is {limit} {what}")]
     JournalFull {
-        /// The run's id.
+        /// The workflow run's id.
         id: String,
-        /// `entries` or `bytes`.
+        /// The limit that was reached: `entries` or `bytes`.
         what: &'static str,
-        /// The limit.
+        /// The maximum number of entries or bytes in the journal.
         limit: u64,
     },
-    /// The message is already due in some subscription.
+    /// The message cannot be rescheduled or cancelled, because it is already due in some
+    /// subscription.
     #[error("the message at position {0} is no longer delayed")]
     NotDelayed(u64),
     /// A limit of the queue's settings is reached.
@@ -250,11 +252,11 @@ pub enum Refusal {
     QueueFull {
         /// The exceeded limit: `messages` or `bytes`.
         what: &'static str,
-        /// The amount in the fullest subscription.
+        /// How many messages or bytes the queue's fullest subscription holds.
         holds: u64,
-        /// The amount that the publish would add.
+        /// How many messages or bytes the publish would add.
         more: u64,
-        /// The limit.
+        /// The queue's limit, in messages or bytes.
         limit: u64,
     },
     /// The Raft entry has reached its limit on routing or relaying work. The command can be
@@ -267,11 +269,11 @@ pub enum Refusal {
     /// A message body violates its queue's schema. Only the leader's service reports this.
     #[error("the body{} does not match the schema of {queue:?}: {}{problem}", message_index_phrase(*.index), pointer_prefix(.pointer))]
     SchemaViolation {
-        /// The queue.
+        /// The queue's name.
         queue: String,
         /// The message's index in its batch or transaction, if that has several.
         index: Option<u32>,
-        /// The field as a JSON Pointer; empty for the whole body.
+        /// The offending field of the message body, as a JSON Pointer. Empty for the whole body.
         pointer: Box<str>,
         /// What is wrong with the field.
         problem: Box<str>,
@@ -282,12 +284,12 @@ pub enum Refusal {
          targets; `quorate queue show` says why"
     )]
     CopiesPending {
-        /// The number of pending copies.
+        /// The number of dead letters and other copies that wait for their targets.
         messages: u64,
-        /// Their size.
+        /// The total size of the waiting copies.
         bytes: u64,
     },
-    /// Too many messages wait for another partition.
+    /// Too many messages wait to be relayed to another partition.
     #[error(
         "the queue is full: {messages} messages ({bytes} bytes) are waiting for partition {partition}; \
          `quorate queue show` says why"
@@ -297,21 +299,22 @@ pub enum Refusal {
         partition: u32,
         /// The number of waiting messages.
         messages: u64,
-        /// Their size.
+        /// The total size of the waiting messages.
         bytes: u64,
     },
-    /// The request would act on only one of a queue's partitions, and names none.
+    /// The queue is partitioned, and the request must name one of its partitions.
     #[error("queue {queue:?} has {partitions} partitions, and this request needs one of them")]
     PartitionRequired {
-        /// The queue.
+        /// The queue's name.
         queue: String,
-        /// Its partition count.
+        /// The queue's partition count.
         partitions: u32,
     },
     /// The namespace has fewer partitions than were requested for a queue.
     #[error("the namespace has fewer than {0} partitions")]
     TooFewPartitions(u32),
-    /// A transaction combines KV keys with a lease from a queue that partitions keys differently.
+    /// A transaction uses partition-local KV keys together with a lease, but the lease's queue has
+    /// a different partition count from the one that those keys are spread over.
     #[error(
         "the namespace's local KV keys are spread over {keys} partitions, but queue {queue:?} has {partitions}, \
          so a key would have two values"
@@ -319,23 +322,23 @@ pub enum Refusal {
     CrossPartition {
         /// The queue of the lease.
         queue: String,
-        /// Its partition count.
+        /// The partition count of the lease's queue.
         partitions: u32,
-        /// The partition count of the queues that may use local keys.
+        /// The number of partitions over which the namespace's partition-local KV keys are spread.
         keys: u32,
     },
-    /// A subscription's `max_lag` is reached.
+    /// The subscription's backlog has reached its limit, `max_lag`.
     #[error(
         "subscription {subscription} is full: {holds} of {limit} messages, and the publish adds {more}"
     )]
     LagReached {
-        /// Its name.
+        /// The subscription's name.
         subscription: String,
         /// The number of messages in the subscription.
         holds: u64,
-        /// The number that the publish would add.
+        /// The number of messages that the publish would add.
         more: u64,
-        /// Its `max_lag`.
+        /// The subscription's backlog limit, `max_lag`.
         limit: u64,
     },
     /// No queue has a route for the subject.
@@ -346,9 +349,9 @@ pub enum Refusal {
     PreconditionFailed {
         /// The part of the transaction that has the precondition.
         part: Part,
-        /// Its number in that part, counted from 0.
+        /// The index of the failed item in that part of the transaction, counted from 0.
         nth: u32,
-        /// The actual state.
+        /// What was found instead of the required state.
         found: Found,
     },
     /// A limit of [`crate::limits`] is reached.
@@ -356,7 +359,7 @@ pub enum Refusal {
     LimitReached {
         /// What is limited.
         what: &'static str,
-        /// The limit.
+        /// The value of the limit.
         limit: u64,
     },
     /// No such producer session: it expired, was closed, or never existed.
@@ -378,7 +381,7 @@ pub enum Refusal {
         /// The session's epoch.
         epoch: u64,
     },
-    /// A batch before this one is missing.
+    /// The producer's sequence numbers have a gap: a batch before this one is missing.
     #[error(
         "sequence number {given} does not follow {last}: an earlier batch is missing or was rejected"
     )]
@@ -429,11 +432,11 @@ fn describe_stored_range(first: u64, next: u64) -> String {
 /// A part of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Part {
-    /// [`crate::command::Transact::require`].
+    /// The transaction's preconditions: [`crate::command::Transact::require`].
     Require,
-    /// [`crate::command::Transact::settle`].
+    /// The leases that the transaction settles: [`crate::command::Transact::settle`].
     Settle,
-    /// [`crate::command::Transact::take_parked`].
+    /// The parked messages that the transaction removes: [`crate::command::Transact::take_parked`].
     TakeParked,
 }
 
@@ -465,7 +468,8 @@ pub enum Found {
         "the lease of the message at position {0} is not current: it expired, was revoked, or was settled"
     )]
     NotHeld(u64),
-    /// The message at this position is not parked, or is parked only because its key is.
+    /// The message at this position is not parked itself. It may be held behind a parked message
+    /// with the same key.
     #[error(
         "the message at position {0} is not parked: it was redriven or discarded, or never was"
     )]

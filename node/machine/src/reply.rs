@@ -8,7 +8,7 @@ pub use crate::refusal::{Found, Part, Problem, Refusal};
 /// The answer to one command.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// A command that took effect.
+/// The result of a command that took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The reply to [`crate::command::CreateQueue`].
@@ -17,7 +17,7 @@ pub enum Reply {
         settings: Settings,
         /// False if an identical queue already existed.
         created: bool,
-        /// When it was created, by replicated time.
+        /// When the queue was created, by replicated time.
         created_at_ms: u64,
         /// The settings of the queue itself.
         queue: QueueSettings,
@@ -42,7 +42,7 @@ pub enum Reply {
     },
     /// The reply to [`crate::command::Unpark`].
     Unparked {
-        /// How many messages were redriven or discarded by this entry.
+        /// How many parked messages the command itself redrove or discarded.
         messages: u64,
         /// The id of the background job that handles the remaining messages, or 0 if none remain.
         job: u64,
@@ -59,27 +59,28 @@ pub enum Reply {
     Relaying {
         /// Positions of the messages, in order.
         positions: Vec<PositionRun>,
-        /// The relay numbers of the messages that may be in transit.
+        /// The relay numbers of the messages that went to other partitions, and may not have
+        /// arrived yet.
         transit: Span,
     },
     /// The reply to [`crate::command::Relay`].
     Relayed {
-        /// The partition has received all messages below this relay number.
+        /// The target partition has received all messages below this relay number.
         next: u64,
-        /// Why the partition accepts no more for now. `None` if it stopped only because the entry
-        /// was full.
+        /// Why the target partition accepts no more relayed messages for now. `None` if it stopped
+        /// only because the Raft entry's work budget was spent.
         blocked: Option<Box<Refusal>>,
-        /// Before version 7: the relay numbers of the messages that the partition has passed on to
-        /// others.
+        /// Before version 7: the relay numbers of the messages that the receiving partition has
+        /// relayed again, to further partitions.
         onward: Option<Span>,
     },
-    /// The reply to a [`crate::command::Relay`] that delivers parcels out of order, or whose source
-    /// has not learned the result of the last such relay.
+    /// The reply to a [`crate::command::Relay`] that delivers batches out of order, or whose source
+    /// partition has not learned the result of the last such relay.
     Overtaken {
-        /// The partition has received all messages below this relay number.
+        /// The target partition has received all messages below this relay number.
         next: u64,
-        /// Parcels that the partition has also received, out of order. The source must delete them
-        /// before its next relay.
+        /// The relay numbers of the batches that the target partition has received out of order.
+        /// The source partition must delete them before its next relay.
         numbers: Vec<u64>,
     },
     /// The reply to [`crate::command::Transact`].
@@ -96,27 +97,28 @@ pub enum Reply {
     VersionActive(u32),
     /// The reply to [`crate::command::RemoveExchange`].
     ExchangeRemoved {
-        /// False if only some of its bindings were removed.
+        /// Whether the exchange is deleted. If false, only some of its bindings were removed, and
+        /// the command must be repeated.
         is_gone: bool,
     },
     /// The reply to every other command.
     Done,
 }
 
-/// See [`Reply::QueueCreated`].
+/// The result of creating a queue. See [`Reply::QueueCreated`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueCreated {
     /// The settings in force, defaults filled in.
     pub settings: Settings,
     /// False if an identical queue already existed.
     pub created: bool,
-    /// When it was created, by replicated time.
+    /// When the queue was created, by replicated time.
     pub created_at_ms: u64,
     /// The settings of the queue itself.
     pub queue: QueueSettings,
 }
 
-/// See [`Reply::SubCreated`].
+/// The result of creating a subscription. See [`Reply::SubCreated`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubCreated {
     /// The settings in force, defaults filled in.
@@ -125,27 +127,28 @@ pub struct SubCreated {
     pub created: bool,
 }
 
-/// See [`Reply::Unparked`].
+/// The result of redriving or discarding parked messages. See [`Reply::Unparked`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unparked {
-    /// How many messages were redriven or discarded by this entry.
+    /// How many parked messages the command itself redrove or discarded.
     pub messages: u64,
     /// The id of the background job that handles the remaining messages, or 0 if none remain.
     pub job: u64,
 }
 
-/// A producer session is open.
+/// The result of opening a producer session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerOpened {
-    /// Names the session in later commands.
+    /// The session's id, which later commands must carry.
     pub producer: u64,
     /// Counts how often the session was opened.
     pub epoch: u64,
-    /// The last sequence number it published; 0 if none.
+    /// The last sequence number that the session has published. 0 means none.
     pub last_seq: u64,
 }
 
-/// `count` consecutive positions. The encoding is frozen, like that of every part of a receipt.
+/// `count` consecutive message positions. They are stored in receipts, so the encoding must never
+/// change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct PositionRun {
     /// The first position; 0 if the messages were relayed, and so get their positions in other
@@ -155,13 +158,14 @@ pub struct PositionRun {
     /// The number of positions.
     #[prost(uint32, tag = "2")]
     pub count: u32,
-    /// The queue already had these messages, from an earlier attempt or by their ids.
+    /// Set if the queue already had these messages: from an earlier attempt of the publish, or
+    /// under the same ids.
     #[prost(bool, tag = "3")]
     pub duplicate: bool,
 }
 
 impl PositionRun {
-    /// The position of the message that would continue the run.
+    /// The position that follows the last one in this range.
     pub fn end(&self) -> u64 {
         if self.first_position == 0 {
             0
@@ -174,12 +178,12 @@ impl PositionRun {
 /// The receipt of a committed transaction.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Transacted {
-    /// The positions of its messages: one item per batch published to a queue, and for a routed
-    /// batch one per queue reached, in name order.
+    /// Where the transaction's messages were stored: one item per batch published to a queue, and
+    /// for a routed batch one per queue reached, in name order.
     #[prost(message, repeated, tag = "1")]
     pub published: Vec<Placed>,
-    /// The new version of each key that the transaction wrote, followed by the version of each
-    /// join's record.
+    /// The new version of each KV key that the transaction wrote, followed by that of each fan-in
+    /// or event that it changed.
     #[prost(uint64, repeated, tag = "2")]
     pub versions: Vec<u64>,
     /// An earlier attempt committed the transaction, so this one changed nothing.
@@ -188,46 +192,50 @@ pub struct Transacted {
     /// The messages that reached no queue, by their index among all messages of the transaction.
     #[prost(uint32, repeated, tag = "4")]
     pub unroutable: Vec<u32>,
-    /// The messages that a queue rejected, by the same index.
+    /// The messages that a queue rejected, by their index among all messages of the transaction.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: Vec<u32>,
-    /// If nonzero, the id of an unfinished fan-out: later entries store the copies for the queues
-    /// that `published` lacks. See [`crate::read::is_fanning_out`].
+    /// If nonzero, the id of an unfinished fan-out: later Raft entries store the messages in the
+    /// queues that `published` lacks. See [`crate::read::is_fanning_out`].
     #[prost(uint64, tag = "6")]
     pub fan_out: u64,
     /// The relay numbers of the messages for other partitions: see [`crate::read::in_transit`].
     #[prost(message, optional, tag = "7")]
     pub transit: Option<Span>,
-    /// The `JoinOutcome` of each of the transaction's joins.
+    /// The `JoinOutcome` of each of the transaction's changes to fan-ins and events.
     #[prost(enumeration = "crate::command::JoinOutcome", repeated, tag = "8")]
     pub outcomes: Vec<i32>,
-    /// Set if the transaction has a `Record` for a workflow run's journal.
+    /// Where the transaction's entries were appended to a workflow run's journal, if it had any
+    /// `Record`.
     #[prost(message, optional, tag = "9")]
     pub journaled: Option<Journaled>,
 }
 
-/// Where in the journal the entries of a [`Record`](crate::command::Record) were appended.
+/// Where in a workflow run's journal the entries of a [`Record`](crate::command::Record) were
+/// appended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Journaled {
-    /// The number of the first appended entry. Any lower number that the worker has not seen
-    /// belongs to an entry that it did not write, such as a signal.
+    /// The number of the first appended journal entry. If it is higher than the worker expected,
+    /// others have appended entries in between, such as signals.
     #[prost(uint64, tag = "1")]
     pub first: u64,
-    /// The time of the entries.
+    /// The time at which the journal entries were appended.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// Asks the worker to suspend the run, so that it is replayed. Only `quorate chaos` sets it.
+    /// Asks the worker to suspend the workflow run, so that it is replayed from its journal. Only
+    /// the `quorate chaos` test tool sets it.
     #[prost(bool, tag = "3")]
     pub replays: bool,
 }
 
-/// A range of relay numbers, which a shard assigns to messages for other partitions.
+/// A range of relay numbers: the sequence numbers that a shard gives to messages for other
+/// partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Span {
-    /// The lowest number.
+    /// The lowest relay number in the range.
     #[prost(uint64, tag = "1")]
     pub first: u64,
-    /// The highest number.
+    /// The highest relay number in the range.
     #[prost(uint64, tag = "2")]
     pub last: u64,
 }
@@ -249,19 +257,19 @@ pub struct Placed {
     /// Name of the queue.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Their positions, in order.
+    /// The positions of the batch's messages, in order.
     #[prost(message, repeated, tag = "2")]
     pub positions: Vec<PositionRun>,
-    /// The index of the batch in the transaction, from 0. The transaction's joins are numbered
-    /// after its batches.
+    /// The index of the batch in the transaction, from 0. The messages of its fan-ins and events
+    /// are numbered after its batches.
     #[prost(uint32, tag = "3")]
     pub nth: u32,
 }
 
-/// A consumer session is open.
+/// The result of opening or resuming a consumer session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attached {
-    /// Names the session in later commands.
+    /// The session's id, which later commands must carry.
     pub consumer: u64,
     /// Grows with every attach of the session.
     pub generation: u64,
@@ -269,8 +277,8 @@ pub struct Attached {
     pub resumed: bool,
     /// The subscription's settings.
     pub settings: Settings,
-    /// The leases that the session held before this entry, in order of position. Leases assigned by
-    /// the entry itself come as effects.
+    /// The leases that the session already held, in order of position. New leases from the same
+    /// Raft entry are reported as effects instead.
     pub leases: Vec<Lease>,
 }
 
@@ -281,8 +289,8 @@ pub struct Settled {
     pub refused: Vec<NotSettled>,
     /// The messages that were to be requeued, but were parked, discarded or expired instead.
     pub left: Vec<Left>,
-    /// The leases that were revoked because an earlier message was requeued. The effects report
-    /// them too, but having them in the reply tells the consumer that no such notice is still
+    /// The leases that were revoked because an earlier message was requeued. They are also notified
+    /// separately, but listing them here tells the consumer that no such notice is still
     /// outstanding.
     pub revoked: Vec<Lease>,
 }
@@ -296,10 +304,11 @@ impl Settled {
     }
 }
 
-/// `count` messages that were retried or released, but not requeued.
+/// `count` messages that a consumer retried or released, but that were parked, discarded or expired
+/// instead of being requeued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left {
-    /// Position of the first.
+    /// The position of the first message.
     pub first_position: u64,
     /// The number of messages.
     pub count: u32,
@@ -307,29 +316,30 @@ pub struct Left {
     pub how: LeftHow,
 }
 
-/// See [`Left`].
+/// What happened to messages instead of being requeued. See [`Left`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum LeftHow {
-    /// They ran out of attempts, and were parked.
+    /// The messages ran out of attempts, and were parked.
     Parked,
-    /// They ran out of attempts, and were parked in place, blocking later messages.
+    /// The messages ran out of attempts, and were parked in place, blocking later messages.
     Blocked,
-    /// They ran out of attempts, and were discarded.
+    /// The messages ran out of attempts, and were discarded.
     Discarded,
-    /// Their time to live had elapsed.
+    /// The messages' time to live had elapsed.
     Expired,
 }
 
-/// `count` messages of a settle that were not settled.
+/// `count` consecutive messages that a settle command named, but could not settle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotSettled {
-    /// Position of the first.
+    /// The position of the first message.
     pub first_position: u64,
     /// The number of messages.
     pub count: u32,
-    /// The token that the settle gave for the first; the others follow.
+    /// The lease token that the command gave for the first message. The other messages have the
+    /// following tokens.
     pub first_token: u64,
-    /// The reason.
+    /// Why the messages were not settled.
     pub refusal: Refusal,
 }
 
@@ -338,9 +348,9 @@ pub struct NotSettled {
 pub enum Appended {
     /// The batch was stored, now or by an earlier attempt.
     Stored {
-        /// The offset of its first message.
+        /// The offset of the batch's first message.
         offset: u64,
-        /// When it was stored.
+        /// When the batch was stored.
         time_ms: u64,
     },
     /// The batch's sequence number does not follow the producer's last batch.

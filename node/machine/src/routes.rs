@@ -119,8 +119,8 @@ pub(crate) struct Matched {
 }
 
 impl Matched {
-    /// Returns the matching queues. With `refuses`, a stopped route is an error instead of being
-    /// skipped.
+    /// Returns the matching queues. A route whose owner lacks permission is an error if `refuses`
+    /// is set, and is otherwise skipped.
     pub(crate) fn unless_stopped(
         self,
         refuses: bool,
@@ -175,8 +175,8 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Refuses to add a queue under a first token that already has too many queues, since routing scans
-/// them all.
+/// Refuses a route if too many queues already have routes that begin with the same subject token,
+/// since routing scans them all.
 fn check_token_capacity<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
     let all = key::routes_of_token(namespace, token);
     let mut from = all.clone();
@@ -196,7 +196,7 @@ fn check_token_capacity<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) ->
     Ok(())
 }
 
-/// Groups routes by the hash of their first token.
+/// Groups subject patterns by the hash of their first dot-separated token.
 fn group_by_first_token(routes: &[String]) -> BTreeMap<u64, Vec<String>> {
     let mut found: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for route in routes {

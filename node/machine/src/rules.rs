@@ -43,8 +43,8 @@ pub(crate) fn record_schema_use<S: Store>(
     Ok(())
 }
 
-/// Refuses a batch unless the queue has no schema, or its schema rule is `passed`, the one that the
-/// leader validated against.
+/// Refuses a batch if its queue has a schema other than `passed`, the one that the leader validated
+/// the batch against.
 pub(crate) fn check_batch<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -57,15 +57,15 @@ pub(crate) fn check_batch<S: Store>(
     }
 }
 
-/// Checks that the leader validated a transaction against the current schema of each queue that its
-/// batches and joins name.
+/// Checks that the leader validated a transaction's messages against the current schema of each
+/// queue that its batches, fan-ins and events name.
 pub(crate) fn check_named<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     command: &Transact,
 ) -> Result<(), Stop> {
-    // A validated transaction tells this partition that queues in other partitions may have
-    // schemas.
+    // If the leader validated any message, remember that the namespace uses schemas. This partition
+    // may not have those queues itself.
     if !command.validated.is_empty() {
         tx.namespace(namespace)?.has_rules = true;
     }
@@ -95,8 +95,8 @@ pub(crate) fn check_routed<S: Store>(
     if !has_rules(tx, id.namespace)? {
         return Ok(());
     }
-    // Read the row directly if it is not cached: a fan-out does not load the queues that it leaves
-    // to later entries.
+    // Read the queue's row without caching it: a fan-out does not load the queues that it leaves to
+    // later Raft entries.
     let rule = match tx.loaded_queue(id) {
         Some(row) => row.settings.rule(),
         None => row::get::<Queue>(tx.rows.uncharged_store(), &key::queue(id))?

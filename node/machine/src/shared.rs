@@ -16,8 +16,8 @@ use crate::tables::row::{self, Ids, Link, Pin};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
-/// Stores a shared body row with one reference, which the caller has to [`release`]. The new row
-/// holds a reference to each shared row in `holds`.
+/// Stores bytes in a reference-counted row, with one reference that the caller has to [`release`].
+/// The new row itself holds a reference to each row in `holds`.
 pub(crate) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -53,7 +53,8 @@ pub(crate) fn release<S: Store>(
     unpin(tx, (QueueId::shared(namespace), id))
 }
 
-/// Adds a reference to a body row, whether it is shared or belongs to a chunk.
+/// Adds a reference to a row of message bodies, which keeps it from being deleted. The row may be
+/// shared among queues, or belong to one stored batch.
 pub(crate) fn pin<S: Store>(
     tx: &mut Tx<'_, S>,
     (queue, first): (QueueId, u64),
@@ -69,7 +70,8 @@ pub(crate) fn pin<S: Store>(
     )
 }
 
-/// Removes a reference. Removing the last one deletes the body row, unless a chunk still owns it.
+/// Removes a reference to a row of message bodies. Removing the last one deletes the row, unless
+/// its stored batch (chunk) still exists.
 pub(crate) fn unpin<S: Store>(
     tx: &mut Tx<'_, S>,
     (queue, first): (QueueId, u64),
@@ -97,15 +99,16 @@ pub(crate) fn unpin<S: Store>(
         .try_for_each(|held| release(tx, queue.namespace, held))
 }
 
-/// Deletes the body row of a deleted chunk, unless pending copies need it.
+/// Deletes the message bodies of a deleted chunk (stored batch), unless pending dead letters or
+/// other copies need them.
 pub(crate) fn release_body<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: u64,
 ) -> Result<(), StoreError> {
     let place = key::pin(queue, chunk);
-    // This read is not charged to the work budget, so that entries of earlier versions keep their
-    // cost.
+    // This read is not charged to the work budget, so that Raft entries of earlier versions keep
+    // their cost.
     let pin = if tx.may_have_pending(queue) {
         row::get::<Pin>(tx.rows.uncharged_store(), &place)?
     } else {
@@ -136,7 +139,8 @@ fn delete_body<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Resu
     tx.rows.forget_body(&key::body(queue, first))
 }
 
-/// Links a new single-message chunk to the shared row that holds the message's body.
+/// Links a newly stored message to the reference-counted row that holds its body for several
+/// queues.
 pub(crate) fn link<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -148,8 +152,8 @@ pub(crate) fn link<S: Store>(
     pin(tx, (QueueId::shared(queue.namespace), link.shared))
 }
 
-/// A chunk's link to a shared body, if any. The read is not charged to the work budget, because
-/// entries of earlier versions did not make it.
+/// A stored message's link to a body that several queues share, if any. The read is not charged to
+/// the work budget, because Raft entries of earlier versions did not make it.
 pub(crate) fn link_of<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
@@ -167,7 +171,8 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, id: u64) -> Result<Bytes, S
     found.ok_or_else(|| StoreError(format!("the shared message body {id} is missing")))
 }
 
-/// Completes the body row of a chunk with the shared body that it links to, if any.
+/// Returns a stored batch's bytes, completed with the body that it shares with other queues, if
+/// any.
 pub(crate) fn with_shared_body(
     rows: &impl Read,
     queue: QueueId,

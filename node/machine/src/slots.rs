@@ -73,9 +73,10 @@ impl Header for Lane {
     }
 }
 
-/// The rows of one table.
+/// Caches the decoded rows of one table while a Raft entry is applied.
 pub(crate) struct Slots<T: Header> {
-    /// Boxed, because most entries touch one row, and a B-tree node allocates space for eleven.
+    /// The cached rows. They are boxed, because most Raft entries touch one row, and a B-tree node
+    /// allocates space for eleven.
     slots: BTreeMap<T::Id, Box<Slot<T>>>,
     /// Whether changes are being recorded for rollback.
     is_begun: bool,
@@ -86,7 +87,7 @@ pub(crate) struct Slots<T: Header> {
 struct Slot<T> {
     /// The encoded row in the store.
     stored: Option<Bytes>,
-    /// The current value.
+    /// The row's current value, decoded. `None` if it does not exist.
     row: Option<T>,
     /// Whether the row's previous value is saved in [`Slots::undo`].
     is_noted: bool,
@@ -143,7 +144,7 @@ impl<T: Header> Slots<T> {
         self.slots.get(&id)?.row.as_ref()
     }
 
-    /// Drops the rows that `stays` rejects, without writing them back.
+    /// Drops the cached rows for which `stays` returns false, without writing them back.
     pub(crate) fn retain(&mut self, stays: impl Fn(&T::Id) -> bool) {
         self.slots.retain(|id, _| stays(id));
     }
@@ -186,7 +187,7 @@ impl<T: Header> Slots<T> {
         })
     }
 
-    /// The rows that were looked up, changed or not.
+    /// The ids of the rows that were looked up, whether changed or not.
     pub(crate) fn ids(&self) -> impl Iterator<Item = T::Id> {
         self.slots.keys().copied()
     }

@@ -25,8 +25,8 @@ pub trait Read {
         self.get(key)
     }
 
-    /// Like [`Read::get`], but never charged to an entry's work budget. Entries of older format
-    /// versions did not make this read, and their cost must not change.
+    /// Like [`Read::get`], but never charged to a Raft entry's work budget. For reads that older
+    /// format versions did not make, since the cost of their entries must not change.
     fn get_uncharged(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.get(key)
     }
@@ -47,7 +47,8 @@ pub trait Read {
     /// `until`.
     fn remember(&self, _key: &Bytes, _value: &Bytes, _until: &[u8]) {}
 
-    /// The result of `decompress` for a compressed block. A store may keep it for the next caller.
+    /// Decompresses a block by calling `decompress`. A store may cache the result for the next
+    /// caller.
     fn decompressed(
         &self,
         _block: &[u8],

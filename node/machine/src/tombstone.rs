@@ -17,7 +17,8 @@ use crate::tables::row::{self, Namespace, Tombstone};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
 
-/// Stores the tombstone of a deleted queue. The caller writes the counters.
+/// Stores a deleted queue's tombstone, so that a new queue of that name does not reuse its
+/// positions and lease tokens. The caller must write `counters` back.
 pub(crate) fn insert<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,
@@ -53,8 +54,8 @@ pub(crate) fn insert<S: Store>(
     Ok(())
 }
 
-/// Removes a name's tombstone, and returns where a new queue of that name starts. The caller writes
-/// the counters.
+/// Removes the tombstone of a deleted queue, and returns the first position and lease token for a
+/// new queue of that name. The caller must write `counters` back.
 pub(crate) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,
@@ -81,7 +82,8 @@ pub(crate) fn take<S: Store>(
     Ok(begin)
 }
 
-/// The first position and token of a new queue whose name has no tombstone.
+/// The first position and lease token of a new queue, if no deleted queue has left a tombstone
+/// under its name.
 fn floor(counters: &Namespace) -> Tombstone {
     let next_position = counters.floor_position.max(1);
     let next_token = counters.floor_token.max(1);

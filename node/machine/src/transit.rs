@@ -24,19 +24,19 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::workflows::outcomes;
 
-/// How the messages of the current command get their partitions.
+/// How the messages of the current command are assigned to partitions.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Placing {
-    /// Messages are placed by their partition, key or id. Those with none of these stay in this
-    /// partition.
+    /// A message's partition follows from its explicit partition, key or id. Messages with none of
+    /// these stay in this partition.
     #[default]
     Local,
     /// Like `Local`, but messages without a partition, key or id are spread round-robin, by batch.
     Rotating,
-    /// Like `Rotating`, for messages that were accepted in another partition and can no longer be
-    /// refused.
+    /// Like `Rotating`, but for messages that another partition has already accepted and that pass
+    /// through this one. They can no longer be refused.
     Passing,
-    /// The messages were relayed, and have reached their partition.
+    /// The messages were relayed, and this partition is their final destination.
     Arrived,
     /// The producer has chosen this partition for the messages.
     Chosen,
@@ -53,18 +53,19 @@ impl Placing {
     }
 }
 
-/// Tracks the parcels that an entry has added to outboxes for other partitions.
+/// Tracks the batches that a Raft entry has queued for relaying to other partitions.
 #[derive(Default)]
 pub(crate) struct Sent {
-    /// The relay numbers that the current command has used.
+    /// The relay numbers that the current command has given to messages for other partitions.
     pub(crate) span: Option<Span>,
-    /// The relayed parcel that the current command is receiving.
+    /// The batch from another partition that the current command is receiving, if any.
     pub(crate) via: Option<Via>,
-    /// Whether the parcel in `via` is a `Join` that [is behind](Parcel::is_behind) earlier messages
-    /// for its queue.
+    /// Whether the relayed item in `via` is a `Join` whose message [must wait](Parcel::is_behind)
+    /// for earlier messages to the same queue.
     pub(crate) is_behind: bool,
     parcels: u64,
-    /// How many of `parcels` were made before the current command.
+    /// How many of the relayed batches counted in `parcels` were queued by earlier commands of this
+    /// Raft entry.
     earlier: u64,
 }
 
@@ -75,14 +76,14 @@ impl Sent {
     }
 }
 
-/// Whether the current messages go through an outbox even if they belong to this partition, so that
-/// a full partition does not hold up the messages for other partitions.
+/// Whether this partition is only passing on the current messages. Even those that belong here then
+/// go through an outbox, so that a full partition does not hold up the messages for the others.
 pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
     tx.placing == Placing::Passing && tx.version >= JOINS
 }
 
-/// Backpressure: refuses another parcel if its outbox is full, or if the entry has made too many
-/// parcels.
+/// Backpressure: refuses another batch for a partition if the outbox to it is full, or if this Raft
+/// entry has already queued too many batches.
 pub(crate) fn check_capacity<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
@@ -97,13 +98,13 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    // The number of parcels depends on the state, so the leader cannot limit it when it fills the
-    // entry.
+    // Limit the relayed batches per Raft entry here. Their number depends on the state, so the
+    // leader cannot limit it when it batches commands.
     if tx.sent.parcels > ENTRY_PARCELS_MAX {
         return Err(Refusal::Postponed.into());
     }
-    // Messages that are passed on need no limit here. Their source partition keeps them until they
-    // have arrived, so the source's outbox limits them.
+    // Messages that only pass through this partition need no limit here. Their source partition
+    // keeps them until they have arrived, so its outbox limits them.
     if is_passing(tx) {
         return Ok(());
     }
@@ -120,8 +121,8 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    // Child runs, signals and commands get a higher limit, so that an outbox full of new workflow
-    // runs still accepts the messages that let runs finish.
+    // Child workflow runs, signals, cancels and resumes get a higher limit, so that an outbox full
+    // of new runs still accepts the messages that let runs finish.
     let quarters = match address.map(Address::kind) {
         None => 4,
         Some(AddressKind::Step) => 5,
@@ -138,8 +139,8 @@ pub(crate) fn check_capacity<S: Store>(
     Ok(())
 }
 
-/// Appends a parcel to an outbox, and numbers it. Returns the id of the shared row with its
-/// messages, which is created unless `stored` already names one.
+/// Appends a batch to an outbox for another partition, and gives it relay numbers. Returns the id
+/// of the row that holds its messages, which is created unless `stored` already names one.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -158,7 +159,8 @@ pub(crate) fn push<S: Store>(
     outbox.bytes += messages.len() as u64;
     tx.put_message(&place, &outbox)?;
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
-    // After a data loss, targets must not mistake new parcels for duplicates.
+    // After a data loss, skip ahead, so that other partitions do not mistake new batches for
+    // duplicates.
     let first = ids.last_relayed.max(ids.numbers_from) + 1;
     ids.last_relayed = first + count - 1;
     tx.put_message(&key::ids(), &ids)?;
@@ -229,7 +231,8 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
             namespace,
             queue: outbox.queue_id,
         };
-        // The parcels of a deleted queue are trimmed without being sent.
+        // A deleted queue's batches are removed without being relayed, so a workflow step among
+        // them must be reported as missing.
         if let Some(step) = address.filter(|it| it.kind() == AddressKind::Step)
             && queue.queue != 0
             && tx.find_queue(queue)?.is_none()

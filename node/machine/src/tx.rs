@@ -1,5 +1,5 @@
-//! The context for applying one entry: the rows and their digest, the cached header rows, the
-//! effects so far, and the subscriptions that need an assignment pass afterwards.
+//! The context for applying one Raft entry: the stored rows and their digest, a cache of decoded
+//! rows, the effects so far, and the subscriptions that may have messages to lease afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,34 +27,38 @@ use crate::work::{Budget, Kind, Step, rows_per_message};
 
 pub(crate) struct Tx<'a, S: Store> {
     pub(crate) rows: Digested<'a, S>,
-    /// Replicated time at this entry.
+    /// The replicated time at this Raft entry.
     pub(crate) now_ms: u64,
-    /// Format version of this entry.
+    /// The format version of this Raft entry.
     pub(crate) version: u32,
     /// Whether the shard is currently the source or the target of a split.
     pub(crate) role: Role,
-    /// Whether the entry's only command is `EndSplit`, so that no row but the time has changed
-    /// before that command.
+    /// Whether the Raft entry's only command is `EndSplit`, so that the state is still the one that
+    /// the shard split copied, apart from the time.
     pub(crate) is_state_unchanged: bool,
     pub(crate) effects: Vec<Effect>,
-    /// The consumers that attached [once](crate::command::Attach::once).
+    /// The consumers that attached for a [single poll](crate::command::Attach::once) in this Raft
+    /// entry.
     pub(crate) attached_once: BTreeSet<u64>,
     /// The background work performed so far.
     pub(crate) steps: Vec<Step>,
-    /// The steps of background work that the current command has rolled back.
+    /// The background work that was rolled back during the current command.
     pub(crate) undone: Vec<Step>,
     /// The message lifecycle events recorded so far, for queues that have tracing enabled.
     pub(crate) traced: Vec<(QueueId, Event)>,
-    /// The messages to forward after the commands.
+    /// The dead letters and other messages to forward once the Raft entry's commands are applied.
     pub(crate) unsent: Vec<Unsent>,
-    /// The outboxes to retry after the commands. A tick has removed their timers.
+    /// The outboxes of blocked copies to retry once the Raft entry's commands are applied. Their
+    /// timers have fired and are already removed.
     pub(crate) due_outboxes: Vec<Key>,
     /// Acknowledgements and publishes that were answered, and are not written yet.
     pub(crate) deferred: Deferred,
     pub(crate) receipts: Receipts,
-    /// The tenants whose rows in `Table::Unthrottled` may be out of date.
+    /// The tenants (header values with their own delivery limits) that may have become throttled or
+    /// unthrottled, so that `Table::Unthrottled` must be updated.
     pub(crate) tenants: BTreeSet<(SubId, u64)>,
-    /// The rows touched by transactions that publish through exchanges, per namespace.
+    /// How many rows this Raft entry has touched for transactions that publish through exchanges,
+    /// per namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
     /// The bytes of workflow inputs copied into new journals, per namespace, including those of
     /// refused transactions. A namespace's partitions count together.
@@ -69,9 +73,10 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Whether outcomes of workflow steps, or journals to clean up, may be waiting for
     /// [`crate::workflows::finish_entry`].
     pub(crate) has_workflow_work: bool,
-    /// See [`Tx::has_unsent`].
+    /// Caches whether earlier Raft entries left messages to forward. See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
-    /// See [`Tx::numbers_from`].
+    /// Caches the lowest position, token or version that may be issued after a data loss. See
+    /// [`Tx::numbers_from`].
     numbers_from: Option<u64>,
     budget: Budget,
     dirty: BTreeSet<SubId>,
@@ -89,19 +94,20 @@ pub(crate) struct Tx<'a, S: Store> {
     lane_store: LaneStore,
 }
 
-/// The results of a finished entry.
+/// The results of applying a Raft entry.
 pub(crate) struct Finished {
     /// The total number of rows touched.
     pub(crate) rows: u64,
     pub(crate) queues: Vec<u64>,
     pub(crate) effects: Vec<Effect>,
     pub(crate) steps: Vec<Step>,
-    /// See [`time::next_deadline_ms`].
+    /// When the next timer is due. See [`time::next_deadline_ms`].
     pub(crate) next_deadline_ms: Option<u64>,
 }
 
 impl<'a, S: Store> Tx<'a, S> {
-    /// Begins an entry that was stamped `time_ms`. Replicated time never goes back.
+    /// Begins applying a Raft entry that the leader stamped with `time_ms`. Replicated time never
+    /// goes back, even if the stamp does.
     pub(crate) fn begin(
         store: &'a mut S,
         time_ms: u64,
@@ -241,7 +247,7 @@ impl<'a, S: Store> Tx<'a, S> {
         done
     }
 
-    /// Runs `work` without a budget, because its rows were reserved earlier.
+    /// Runs `work` without the limit of the work budget, because its cost was reserved earlier.
     pub(crate) fn without_budget<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let whole = std::mem::replace(&mut self.budget.rows_max, u32::MAX.into());
         let done = work(self);
@@ -249,7 +255,8 @@ impl<'a, S: Store> Tx<'a, S> {
         done
     }
 
-    /// How many more items of `rows_each` rows fit in the work budget; at least one.
+    /// How many more items fit in the work budget if each touches `rows_each` rows. Always at least
+    /// one, so that work progresses.
     pub(crate) fn budget_for(&self, rows_each: u64) -> u64 {
         self.budget.budget_for(self.rows.touched(), rows_each)
     }
@@ -275,7 +282,8 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(self.budget_for(rows))
     }
 
-    /// Records a step of background work in a subscription.
+    /// Records that background work of this kind was done for a subscription's messages
+    /// `first..end`.
     pub(crate) fn record_step(&mut self, kind: Kind, id: SubId, first: u64, end: u64) {
         let SubId { queue, sub } = id;
         self.steps.push(Step {
@@ -288,23 +296,26 @@ impl<'a, S: Store> Tx<'a, S> {
         });
     }
 
-    /// The count of touched rows at which a task must stop: the entry's budget, extended to allow
-    /// at least `rows_min` more.
+    /// The total of touched rows at which a task must stop: the Raft entry's work budget, extended
+    /// if needed to let the task touch `rows_min` rows.
     pub(crate) fn row_limit(&self, rows_min: u64) -> u64 {
         self.budget.rows_max.max(self.rows.touched() + rows_min)
     }
 
-    /// Like [`Tx::row_limit`], but the guaranteed minimum is capped at the entry's whole budget.
+    /// The total of touched rows at which a task must stop, like [`Tx::row_limit`]. Here `rows_min`
+    /// is capped at the Raft entry's whole work budget.
     pub(crate) fn capped_row_limit(&self, rows_min: u64) -> u64 {
         self.row_limit(rows_min.min(self.budget.rows_max))
     }
 
-    /// Whether the work budget is spent. Work that has not begun is then left to the next entry.
+    /// Whether the Raft entry's work budget is spent. Work that has not begun is then left to the
+    /// next entry.
     pub(crate) fn is_full(&self) -> bool {
         self.rows.touched() >= self.budget.rows_max
     }
 
-    /// Whether earlier entries left messages to forward, or bodies that were kept for them.
+    /// Whether earlier Raft entries left messages to forward, or message bodies that were kept for
+    /// that.
     pub(crate) fn has_unsent(&mut self) -> Result<bool, StoreError> {
         if let Some(known) = self.some_unsent {
             return Ok(known);
@@ -317,24 +328,27 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(found)
     }
 
-    /// False if the queue is known to have no pending copies. Reads nothing.
+    /// Whether the queue may have dead letters or other copies that wait for their targets. Uses
+    /// only cached rows, so it is true when unsure.
     pub(crate) fn may_have_pending(&self, id: QueueId) -> bool {
         self.queues.loaded(id).is_none_or(|queue| queue.pending > 0)
     }
 
-    /// False if the namespace is known to have no shared bodies. Reads nothing.
+    /// Whether the namespace may have message bodies that several queues share. Uses only cached
+    /// rows, so it is true when unsure.
     pub(crate) fn may_have_links(&self, namespace: u32) -> bool {
         self.namespaces
             .loaded(namespace)
             .is_none_or(|row| row.pinned_bytes > 0)
     }
 
-    /// A queue that this entry has read already.
+    /// The queue's row, if this Raft entry has already read it.
     pub(crate) fn loaded_queue(&self, id: QueueId) -> Option<&Queue> {
         self.queues.loaded(id)
     }
 
-    /// The subscriptions that this entry has read, of the queues that limit their ready messages.
+    /// The subscriptions that this Raft entry has read, in queues whose length limits count only
+    /// ready messages.
     pub(crate) fn ready_limited_subs(&self) -> Vec<SubId> {
         let is_limited = |id: &SubId| {
             self.loaded_queue(id.queue)
@@ -346,14 +360,14 @@ impl<'a, S: Store> Tx<'a, S> {
             .collect()
     }
 
-    /// How many target queues get their copy of a routed message in the entry that routes it. The
-    /// others get theirs in later entries.
+    /// How many target queues get their copy of a routed message in the Raft entry that routes it.
+    /// The others get theirs in later entries.
     pub(crate) fn copies_per_entry_max(&self) -> usize {
         (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
 
-    /// The lowest position, token or version that may still be issued; see
-    /// [`BeginEpoch`](crate::command::BeginEpoch).
+    /// The lowest position, lease token or KV version that may be issued, since a data loss may
+    /// have used lower ones. See [`BeginEpoch`](crate::command::BeginEpoch).
     pub(crate) fn numbers_from(&mut self) -> Result<u64, StoreError> {
         if let Some(known) = self.numbers_from {
             return Ok(known);
@@ -378,12 +392,14 @@ impl<'a, S: Store> Tx<'a, S> {
         self.rows.put(key, row.encode_to_vec().into())
     }
 
-    /// Marks a subscription for the assignment pass after the entry's commands.
+    /// Marks a subscription, so that its ready messages are leased to consumers once the Raft
+    /// entry's commands are applied.
     pub(crate) fn touch(&mut self, id: SubId) {
         self.dirty.insert(id);
     }
 
-    /// The subscriptions to assign, in the order of their ids.
+    /// Takes the subscriptions that may have messages to lease to consumers, in the order of their
+    /// ids.
     pub(crate) fn take_dirty(&mut self) -> BTreeSet<SubId> {
         std::mem::take(&mut self.dirty)
     }
@@ -414,13 +430,13 @@ impl<'a, S: Store> Tx<'a, S> {
         self.last_caller = None;
     }
 
-    /// The queue's subscription that was last found to need a chunk. It may have been deleted
-    /// since.
+    /// The subscription of this queue that was last found to still need a stored batch. It may have
+    /// been deleted since.
     pub(crate) fn last_needed_by(&self, queue: QueueId) -> Option<SubId> {
         self.last_needed_by.filter(|sub| sub.queue == queue)
     }
 
-    /// See [`Tx::last_needed_by`].
+    /// Remembers that this subscription still needs a stored batch. See [`Tx::last_needed_by`].
     pub(crate) fn set_last_needed_by(&mut self, sub: SubId) {
         self.last_needed_by = Some(sub);
     }
@@ -468,14 +484,15 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(self.lanes.load_with(id, read)?.get_or_insert_default())
     }
 
-    /// Drops the cached per-key state (lanes) of a retired subscription id. Its rows will be swept,
-    /// and must not be written back.
+    /// Drops the cached per-key state of a subscription id that is no longer used. Its rows will be
+    /// garbage-collected, and must not be written back.
     pub(crate) fn forget_lanes(&mut self, sub: SubId) {
         self.lanes.retain(|id| id.sub != sub);
         self.lane_store.forget(sub);
     }
 
-    /// The subscription's current internal id, given its permanent one (the seat).
+    /// A subscription's current internal id, which changes with each seek or purge, given its
+    /// permanent id (`seat`).
     pub(crate) fn sub_by_seat(&mut self, seat: SubId) -> Result<Option<SubId>, StoreError> {
         let Some(queue) = self.find_queue(seat.queue)? else {
             return Ok(None);
@@ -497,12 +514,12 @@ impl<'a, S: Store> Tx<'a, S> {
         }
     }
 
-    /// A consumer, if it has not ended; its subscription may be gone.
+    /// Looks up a consumer, unless its session has ended. Its subscription may have been deleted.
     pub(crate) fn find_consumer(&mut self, id: u64) -> Result<Option<&Consumer>, StoreError> {
         Ok(self.consumers.load(&self.rows, id)?.as_ref())
     }
 
-    /// A consumer whose row is known to be there; its subscription may be gone.
+    /// Looks up a consumer that is known to exist. Its subscription may have been deleted.
     pub(crate) fn consumer(&mut self, id: u64) -> Result<&Consumer, StoreError> {
         self.find_consumer(id)?
             .ok_or_else(|| StoreError(format!("consumer {id} has no record")))
@@ -527,8 +544,8 @@ impl<'a, S: Store> Tx<'a, S> {
         if before == after {
             return Ok(());
         }
-        // A consumer that has not migrated yet waits under an old subscription id, which no longer
-        // has a counter.
+        // After a seek or purge, a consumer may still wait under the subscription's old id, which
+        // no longer has a count of waiting consumers.
         if let Some(sub) = before {
             self.rows.remove(&key::waiting(sub, id), &[])?;
             if let Some(sub) = self.find_sub(sub)? {

@@ -10,14 +10,15 @@ use bytes::Bytes;
 
 use crate::store::{Store, StoreError};
 
-/// The writes of one transaction.
+/// The undo log of one transaction's writes.
 #[derive(Default)]
 pub(crate) struct Undo {
-    /// Keys and values, back to back.
+    /// The written keys and their old values, back to back. The other fields hold ranges of this
+    /// buffer.
     bytes: Vec<u8>,
     /// Each key that was written, in order, with its former value.
     rows: Vec<(Range<usize>, Option<Range<usize>>)>,
-    /// The keys of the bodies to delete on commit.
+    /// The keys of the message bodies to delete on commit.
     bodies: Vec<Range<usize>>,
 }
 
@@ -31,7 +32,7 @@ impl Undo {
         self.rows.push(row);
     }
 
-    /// Schedules a body for deletion on commit.
+    /// Schedules a row of message bodies for deletion on commit.
     pub(crate) fn forget_body(&mut self, key: &[u8]) {
         let key = self.append_to_buffer(key);
         self.bodies.push(key);

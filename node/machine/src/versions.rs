@@ -24,36 +24,38 @@ use crate::command::{Batch, Bodies, Op};
 use crate::store::{Read, StoreError};
 use crate::tables::{key, row};
 
-/// The oldest version. It is active until the first `RaiseVersion`.
+/// The oldest format version. It is active until the first `RaiseVersion`.
 pub const FIRST: u32 = 1;
-/// Adds owners of forward rules, routes and schedules, audit records of schedules, and user names
-/// of any printable characters. A copy keeps its publisher's `forwarded-…` headers, and loop
-/// detection uses a message's history only if the message was really forwarded.
+/// Format version 2 records the users who own forward rules, routes and schedules. It also adds
+/// audit records of schedules, and user names of any printable characters. A forwarded copy keeps
+/// its publisher's `forwarded-…` headers, and loop detection trusts those only if the message was
+/// really forwarded.
 pub const OWNERS: u32 = 2;
 
-/// The commands of an entry share rows: acknowledgements are applied as ranges, publishes to a
-/// queue form one chunk, and receipts of transactions are stored in pages. A lease leaves the lane
-/// of its key unchanged.
+/// Format version 3 combines the writes of a Raft entry's commands: acknowledgements are applied as
+/// ranges, publishes to a queue are stored as one batch, and transaction receipts share pages.
+/// Leasing a message no longer rewrites its key's ordering state.
 pub const BATCHED: u32 = 3;
 
-/// The lanes of order `key` are stored in pages. The publishes of an entry look their queue up
-/// once.
+/// Format version 4 stores the per-key state of subscriptions with order `key` in shared pages. The
+/// publishes of a Raft entry look their queue up only once.
 pub const PAGED_LANES: u32 = 4;
-/// Adds exchanges, queue options, consumer roles, wider queue names, priorities above 9, and the
-/// flag that marks a redelivery.
+/// Format version 5 adds exchanges, queue options, consumer roles, wider queue names, priorities
+/// above 9, and the flag that marks a redelivery.
 pub const EXCHANGES: u32 = 5;
-/// A copy that cannot be stored waits in an outbox at its source instead of being dropped. Bindings
-/// and dead-letter exchanges have several owners, and a deleted owner is succeeded by the user who
-/// deleted it. A large fan-out takes several entries and stores a large body once. Exchanges and
-/// bindings count against the byte quota. Adds limits on ready messages, single active consumers,
-/// consumer priorities, delaying exchanges, quotas for keys, the catalogue of shards, partitioned
-/// queues, and compression.
+/// Format version 6 keeps dead letters and other copies that cannot be stored in an outbox at their
+/// source, instead of dropping them. Bindings and dead-letter exchanges have several owners, and a
+/// deleted owner is succeeded by the user who deleted it. A large fan-out takes several Raft
+/// entries and stores a large body once. Exchanges and bindings count against the byte quota. Adds
+/// limits on ready messages, single active consumers, consumer priorities, delaying exchanges,
+/// quotas for KV keys, the catalogue of shards, partitioned queues, and compression.
 pub const OUTBOXES: u32 = 6;
-/// Fan-ins and events are parts of a transaction. Partition 0 passes relayed messages on without
-/// waiting for their targets, and still recognizes their duplicates after their queue is deleted.
-/// Messages without a key avoid partitions that are down or full. A publish is refused if a stopped
-/// binding or route would keep it from a queue. Logs count compressed bytes, and compaction spares
-/// their newest records. Producers and failures count against the byte quota. Adds workflows.
+/// Format version 7 adds workflows, and makes fan-ins and events parts of a transaction. Partition
+/// 0 passes relayed messages on without waiting for their targets, and still recognizes their
+/// duplicates after their queue is deleted. Messages without a key avoid partitions that are down
+/// or full. A publish is refused if it would miss a queue because the owner of a binding or route
+/// lacks permission. Logs count compressed bytes, and compaction spares their newest records.
+/// Producer state and failure reasons count against the byte quota.
 pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a build reads and writes.
@@ -80,7 +82,8 @@ impl Versions {
         (self.reads_from..=self.reads_to).contains(&version)
     }
 
-    /// The version that a leader writes while `active` is in force.
+    /// The format version that this build writes as leader while the cluster's active version is
+    /// `active`.
     pub fn write(&self, active: u32) -> u32 {
         self.writes.min(active)
     }
@@ -112,17 +115,17 @@ pub enum Unreadable {
     /// The entry has an unsupported version.
     #[error("it has format version {found}, but this build supports {reads}")]
     Version {
-        /// The entry's version.
+        /// The format version of the Raft entry.
         found: u32,
-        /// The build's versions.
+        /// The format versions that this build supports.
         reads: Versions,
     },
     /// The entry raises the cluster to a version that this build cannot read.
     #[error("it raises the cluster to format version {to}, but this build supports {reads}")]
     Raised {
-        /// The version that is active from then on.
+        /// The format version that the entry makes active.
         to: u32,
-        /// The build's versions.
+        /// The format versions that this build supports.
         reads: Versions,
     },
     /// The entry is not a batch of commands.
@@ -134,7 +137,7 @@ pub enum Unreadable {
         /// The command's index, from 0.
         nth: usize,
     },
-    /// A field was not understood.
+    /// The Raft entry has a field that this build does not know.
     #[error("it has {bytes} bytes of fields unknown to this build")]
     UnknownFields {
         /// The total size of the unknown fields.
@@ -185,7 +188,7 @@ pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
     Ok(batch)
 }
 
-/// Reads an entry, and leaves its messages as they are stored.
+/// Decodes a Raft entry without decompressing its messages.
 pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
     // Check the version first: in another version, no other field can be trusted.
     if let Some(found) = of_entry(entry).filter(|version| !versions.read(*version)) {
@@ -194,7 +197,8 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
             reads: versions,
         });
     }
-    // A clone shares the bytes, so that the bodies of the batch are slices of the entry.
+    // Cloning `Bytes` shares the buffer, so the decoded message bodies are slices of the Raft
+    // entry.
     let mut batch = Batch {
         commands: Vec::with_capacity(count_fields(entry)),
         ..Batch::default()

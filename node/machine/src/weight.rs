@@ -10,27 +10,28 @@ use crate::limits::ENTRY_ROWS;
 use crate::message::{EXPIRES, IDENTIFIED};
 use crate::work::rows_per_message;
 
-/// The weight of header rows, names and a reply. Every operation has this on top of its own weight.
+/// The base cost of every operation, in rows: looking up its names, loading its queue's state and
+/// replying.
 pub(crate) const SMALL: u64 = 12;
-/// The weight of an operation that does as much as its entry allows, and continues in later
-/// entries.
+/// The estimated cost, in rows, of an operation that does as much as the work budget allows and
+/// continues in later Raft entries.
 pub(crate) const INCREMENTAL: u64 = ENTRY_ROWS / 4;
-/// The weight of an operation that visits every subscription of a queue.
+/// The estimated cost, in rows, of an operation that visits every subscription of a queue.
 pub(crate) const WHOLE_ENTRY: u64 = ENTRY_ROWS;
-/// The rows to store a batch of messages: its chunk, its body and its receipts.
+/// The rows touched to store a batch of messages: its metadata, its bodies and its receipts.
 const BATCH_ROWS: u64 = 12;
-/// The rows to look up and store a message id.
+/// The rows touched to look up and store a message id.
 const ID_ROWS: u64 = 4;
-/// The rows to write a KV key and its deadline.
+/// The rows touched to write a KV key and its expiry timer.
 const PUT_ROWS: u64 = 8;
-/// The rows for a change to a fan-in or event, which reads and writes its record, and may cancel a
-/// timer and publish.
+/// The rows touched for a change to a fan-in or event, which reads and writes its KV record, and
+/// may cancel a timer and publish a message.
 const JOIN_ROWS: u64 = 2 * PUT_ROWS + SMALL + BATCH_ROWS;
-/// The rows to change a workflow run's journal, and to wake, suspend or end the run.
+/// The rows touched to change a workflow run's journal, and to wake, suspend or end the run.
 const RUN_ROWS: u64 = 96;
-/// The rows to check a precondition.
+/// The rows touched to check a precondition.
 const REQUIRE_ROWS: u64 = 4;
-/// The rows to find a range of leases, and to split the stored ranges at both of its ends.
+/// The rows touched to find a range of leases, and to split the stored ranges at both of its ends.
 const RANGE_ROWS: u64 = 16;
 
 pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
@@ -43,9 +44,9 @@ pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
     BATCH_ROWS + messages as u64 * (ids + expiries)
 }
 
-/// The weight of a settle range. An acknowledged range is stored in one row without ordering, and
-/// in up to one per message with keys, so this assumes something in between. Requeuing works
-/// message by message.
+/// Estimates the rows touched to settle a range of messages. Acknowledging needs one row without
+/// ordering, and up to one per message with ordering by key, so this assumes something in between.
+/// Requeuing works message by message.
 pub(crate) fn range(range: &SettleRange) -> u64 {
     let count = u64::from(range.count);
     let each = match Outcome::try_from(range.outcome) {
@@ -63,8 +64,8 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         .map(|publish| batch(publish.lengths.len(), publish.attributes))
         .sum();
     let taken = (command.cancel.len() + command.take_parked.len()) as u64 * SMALL;
-    // Routing gets a flat weight, because the number of queues that it reaches depends on the
-    // state.
+    // Routing gets a flat cost estimate, because the number of queues that it reaches depends on
+    // the state.
     let is_routed = command
         .publish
         .iter()
@@ -99,14 +100,14 @@ pub(crate) fn relay(command: &Relay) -> u64 {
             batch(one.lengths.len(), one.attributes) + one.address.as_ref().map_or(0, |_| RUN_ROWS)
         })
         .sum();
-    // A definition touches each subscription that it lists, so its encoded size approximates its
-    // cost.
+    // Applying a relayed queue definition touches each subscription that it lists, so its encoded
+    // size approximates its cost.
     let definitions = command
         .parcels
         .iter()
         .map(|one| 4 * SMALL + one.messages.len() as u64)
         .sum();
-    // A relay stops when the entry is full, which caps its weight.
+    // A relay stops when the Raft entry's work budget is spent, which caps its cost.
     WHOLE_ENTRY.min(match command.cargo() {
         Cargo::Definitions => definitions,
         Cargo::Joins | Cargo::Outcomes => command.parcels.len() as u64 * JOIN_ROWS,

@@ -9,39 +9,45 @@
 
 use crate::tables::hash;
 
-/// A piece of background work that an entry performed. An entry's steps are in execution order.
+/// A piece of background work that a Raft entry performed, such as expiring leases. An entry lists
+/// these steps in execution order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// When it was due, by replicated time in milliseconds.
+    /// When the work was due, by replicated time in milliseconds.
     pub time_ms: u64,
     /// The kind of work.
     pub kind: Kind,
-    /// The queue; 0 if it concerns none.
+    /// The id of the queue that the work concerns. 0 means none.
     pub queue: u64,
-    /// The subscription's internal id; 0 if the step concerns none, or the whole queue.
+    /// The internal id of the subscription that the work concerns. 0 means none, or the whole
+    /// queue.
     pub sub: u32,
-    /// The first position, or an id if the step is not about messages.
+    /// The position of the first message that was processed, or an id if the work is not about
+    /// messages.
     pub first: u64,
-    /// The position after the last.
+    /// The position after the last message that was processed. Some kinds of work store a count
+    /// here instead.
     pub end: u64,
 }
 
 /// The kinds of background work. Work that is due at the same time runs in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A tick begins. The following steps belong to it.
+    /// A tick (a command that runs due timers) begins. The work that is recorded next belongs to
+    /// it.
     Tick,
-    /// A redrive or discard begins. The following steps belong to it.
+    /// A redrive or discard of parked messages begins. The work that is recorded next belongs to
+    /// it.
     Unpark,
-    /// The leases of the ended consumer `first` were released up to the position `end`. A tick does
-    /// this before any deadline.
+    /// An ended consumer's leases were released. `Step::first` is the consumer's id, and
+    /// `Step::end` the position reached. A tick does this before any timer.
     Released,
-    /// The consumer `first` of a deleted subscription was ended: by the deletion itself, or by a
-    /// tick before any deadline.
+    /// A consumer of a deleted subscription was ended, by the deletion itself or by a tick before
+    /// any timer. `Step::first` is the consumer's id.
     Ended,
-    /// The consumer `first` lost the leases that it held before a seek or purge, up to the position
-    /// `end`. If no such lease was left, it moved to the subscription's new id. Done by the seek or
-    /// purge itself, or by a tick before any deadline.
+    /// A consumer lost the leases that it held before a seek or purge. `Step::first` is its id, and
+    /// `Step::end` the position reached. If no such lease was left, it moved to the subscription's
+    /// new id. Done by the seek or purge itself, or by a tick before any timer.
     Followed,
     /// Leases expire.
     Lease,
@@ -53,84 +59,86 @@ pub enum Kind {
     Delay,
     /// Messages expire, in every subscription of their queue.
     Expiry,
-    /// A redrive or discard job continues.
+    /// A background job continues to redrive or discard parked messages.
     Job,
-    /// Chunks exceed the retention's age limit, and are evicted.
+    /// Stored batches exceed the retention's age limit, and are deleted.
     Retain,
     /// A key of the KV expires.
     Kv,
-    /// An unused queue expires. The following steps belong to its deletion.
+    /// An unused queue expires. The work that is recorded next belongs to its deletion.
     Unused,
-    /// The retry timer of the outbox with the id `first` fires. [`Kind::Retried`] follows after the
-    /// commands.
+    /// The retry timer of an outbox of blocked copies fires. `Step::first` is the outbox's id. The
+    /// retry itself follows after the commands, as [`Kind::Retried`].
     Outbox,
     /// The status of a finished message expires.
     Status,
-    /// The rate limit of the tenant `first` allows a delivery again, or its burst is fully
-    /// refilled.
+    /// A rate limit allows a delivery again, or its burst is fully refilled. `Step::first`
+    /// identifies the tenant (the header value that is limited).
     Refill,
-    /// Compaction of a log queue takes a step, or a producer of `Append` may have expired.
+    /// Compaction of a log queue continues, or one of its Kafka producers is checked for expiry.
     Log,
-    /// A timeout is due, for a fan-in or for a waiter whose message has no timer in its own
-    /// partition. The following steps belong to its publish.
+    /// A fan-in times out, or a wait for an event whose message has no delayed copy in its own
+    /// partition. The work that is recorded next belongs to publishing the message.
     Join,
-    /// The finished workflow run at the position `first` expires.
+    /// A finished workflow run expires. `Step::first` is the position of its message.
     Runs,
     /// A newly partitioned queue is checked for unfinished messages from before its partitioning.
     Cut,
-    /// The parked messages in this range that match the selector were redriven or discarded, by a
-    /// command or by the job of the preceding step.
+    /// The selected parked messages between `Step::first` and `Step::end` were redriven or
+    /// discarded, by a command or by the background job that was recorded just before.
     Unparked,
-    /// The lowest `end` messages that were parked with a key were discarded. `first` is the key's
-    /// [`number_of_key`].
+    /// Messages that were parked with their key were discarded, oldest first. `Step::end` is their
+    /// count, and `Step::first` is the key's [`number_of_key`].
     DiscardedInKey,
-    /// The key `first` was unparked.
+    /// A parked message key was unparked. `Step::first` identifies the key.
     UnparkedKey,
-    /// A redrive or discard is unfinished. `first` is the job's id, and `time_ms` is when it
-    /// continues.
+    /// A redrive or discard is unfinished, and continues as a background job. `Step::first` is the
+    /// job's id, and `Step::time_ms` is when it continues.
     JobLeft,
-    /// A subscription that was behind has scanned the messages `first..end`. A tick does this after
-    /// all deadlines.
+    /// A subscription caught up on scanning the messages from `Step::first` to `Step::end` into its
+    /// backlog. A tick does this after all timers.
     Seen,
-    /// A subscription scanned the messages `first..end` during the command that created it or moved
-    /// it.
+    /// A subscription scanned the messages from `Step::first` to `Step::end` into its backlog,
+    /// during the command that created or moved it.
     Begun,
-    /// The consumer `first` detached, and keeps its leases from the position `end` on until ticks
-    /// release them.
+    /// A consumer detached, but not all its leases were released. `Step::first` is its id. Later
+    /// ticks release the leases from the position `Step::end` on.
     Leaving,
-    /// A publish dropped a subscription's `end` oldest messages, and too many remain. `first` is
-    /// the queue's next position after that publish; it distinguishes a transaction's publishes to
-    /// the same queue.
+    /// A publish dropped a full subscription's oldest messages, but too many remain. `Step::end` is
+    /// the number dropped. `Step::first` is the queue's next position after the publish, which
+    /// distinguishes a transaction's publishes to the same queue.
     Dropped,
-    /// A subscription dropped `end` ready messages. If `first` is 0, this happened at the start of
-    /// an entry, which records a step for each subscription that it visited. Otherwise `first` has
-    /// the same meaning as in [`Kind::Dropped`].
+    /// A subscription over its limit dropped `Step::end` ready messages. `Step::first` is 0 if this
+    /// happened at the start of a Raft entry, which records it for each subscription visited.
+    /// Otherwise a publish caused it, as in [`Kind::Dropped`].
     Trimmed,
-    /// A subscription assigned `end` messages. `first` is 1 if it has more for its waiting
-    /// consumers. Recorded after an entry's commands, for each subscription whose assignment this
-    /// or an earlier entry left unfinished. An unfinished subscription without this step assigned
-    /// nothing.
+    /// A subscription leased `Step::end` messages to its consumers. `Step::first` is 1 if it has
+    /// more for them. Recorded after a Raft entry's commands, and only if this or an earlier entry
+    /// ran out of budget for the subscription. If it is then absent, nothing was leased.
     Assigned,
-    /// A publish left the messages `first..end` for the subscription to scan later.
+    /// A publish left the messages from `Step::first` to `Step::end` for the subscription to scan
+    /// into its backlog later.
     Unseen,
-    /// Forwarding was attempted for the `end` oldest waiting messages, and the next `first`
-    /// messages were moved to their outbox without an attempt. Recorded after an entry's commands.
-    /// The following steps belong to the publishes of the copies.
+    /// Dead letters and other copies were forwarded, after a Raft entry's commands. The oldest
+    /// `Step::end` were attempted, and the next `Step::first` were moved to their outbox without an
+    /// attempt. The work that is recorded next belongs to their publishes.
     Forwarded,
-    /// `end` copies from the outbox `first` were retried, before [`Kind::Forwarded`]. The following
-    /// steps belong to their publishes.
+    /// Blocked copies were retried, before [`Kind::Forwarded`]. `Step::first` is the id of their
+    /// outbox, and `Step::end` their count. The work that is recorded next belongs to their
+    /// publishes.
     Retried,
-    /// A publish added the messages `first..end` to the chunk of an earlier publish in this entry.
+    /// A publish added its messages, from `Step::first` to `Step::end`, to the stored batch of an
+    /// earlier publish in the same Raft entry.
     Joined,
-    /// A fan-in or event that can no longer be refused tries to store its message. `first` is 1 if
-    /// the byte quota prevents that. The following steps belong to its publish.
+    /// A fan-in or event that can no longer be refused tries to store its message. `Step::first` is
+    /// 1 if the byte quota prevents that. The work that is recorded next belongs to that publish.
     JoinStores,
-    /// The outcome of a workflow step was sent to the run at the position `first` of the partition
-    /// `sub`. `queue` is the [`number_of_key`] of the encoded outcome, and `end` the kind of its
-    /// journal entry. Recorded after a Raft entry's commands.
+    /// A workflow step's outcome was sent to its run, after a Raft entry's commands. The fields of
+    /// `Step` are reused: `first` is the run's position, `sub` its partition, `queue` the
+    /// [`number_of_key`] of the encoded outcome, and `end` the kind of its journal entry.
     Outcome,
-    /// The unread signal `end` of the finished workflow run at the position `first` was forwarded.
-    /// Recorded after an entry's commands.
+    /// A signal that a finished workflow run never read was forwarded, after a Raft entry's
+    /// commands. `Step::first` is the run's position, and `Step::end` the signal's journal entry.
     Unread,
 }
 
@@ -139,23 +147,26 @@ pub fn number_of_key(key: &[u8]) -> u64 {
     hash::lane_of(key)
 }
 
-/// The tenant number used when limits apply to the whole subscription instead of per header value.
+/// The tenant id that is used when a subscription's delivery limits apply to it as a whole, instead
+/// of to each value of a header.
 pub const WHOLE_SUBSCRIPTION: u64 = 1;
 
-/// The number that identifies a tenant in a [`Step`], from a header's name and value.
+/// Hashes a header's name and value to the id of a tenant (the messages that share a delivery
+/// limit), as used in a [`Step`].
 pub fn number_of_tenant(name: &str, value: &[u8]) -> u64 {
     twox_hash::XxHash3_64::oneshot_with_seed(hash::lane_of(name.as_bytes()), value) >> 1 | 2
 }
 
-/// An entry's work budget.
+/// The limit on the work of one Raft entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
-    /// Rows that an entry may touch before it leaves the rest to the next.
+    /// How many stored rows a Raft entry may touch before it leaves the remaining work to the next
+    /// one.
     pub(crate) rows_max: u64,
 }
 
-/// The most rows touched for a message that is stored as its own run (range): to remove it from one
-/// run, add it to another, and complete it.
+/// The most rows touched to process one message individually: to remove it from one stored range,
+/// add it to another, and complete it.
 const ROWS_PER_MESSAGE: u64 = 20;
 /// The most rows touched for a message in order `key`, where other messages of its key may move
 /// too.

@@ -188,8 +188,8 @@ pub struct Sequence {
     /// Whether the batch belongs to the producer's open transaction.
     #[prost(bool, tag = "4")]
     pub is_transactional: bool,
-    /// Set if an earlier batch of the producer may have failed. The partition then refuses this
-    /// batch unless it already knows the producer.
+    /// Set if an earlier batch of the producer may have failed. If the partition has seen no batch
+    /// from the producer, it then accepts only sequence number 0.
     #[prost(bool, tag = "5")]
     pub follows: bool,
     /// Identifies the user who may use the producer id. The same id with another owner is a

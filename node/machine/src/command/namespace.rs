@@ -6,7 +6,7 @@ use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV
 /// noncharacter, which applications do not use and which sorts after all their keys.
 pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 
-/// The prefix of the KV keys that record a refusal concerning a Kafka topic. They hold no user
+/// The prefix of the KV keys that only record that a Kafka topic was refused. They hold no user
 /// data, so since version 7 they are deleted with their namespace.
 pub const REFUSED_TOPIC_PREFIX: &str = "$kafka/refused/";
 

@@ -286,8 +286,8 @@ pub struct SubDefinition {
     #[prost(message, required, tag = "8")]
     pub start: Start,
     /// Preserves per-key order when an existing queue is partitioned: the new partitions deliver
-    /// nothing until partition 0 has finished its messages below this position. It is then reset to
-    /// 0. Since version 7.
+    /// nothing until partition 0 has finished its messages below this position. 0 means that they
+    /// need not wait. Since version 7.
     #[prost(uint64, tag = "9")]
     pub cut: u64,
     /// The lowest token for new leases, so that a key's fencing tokens keep rising when the key

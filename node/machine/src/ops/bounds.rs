@@ -12,12 +12,12 @@ use crate::tx::Tx;
 /// Tracks the limits of a transaction that depend on the state, and so cannot be validated in
 /// advance.
 pub(super) struct Bounds {
-    /// Rows that the entry had touched before the transaction began.
+    /// How many rows the Raft entry had touched before the transaction began.
     pub(super) begun: u64,
     rows_max: u64,
     /// The total subscriptions of the queues that the transaction has published to.
     reached: u64,
-    /// The queues whose copies of routed messages are left to later Raft entries.
+    /// The queues that get this transaction's routed messages only in later Raft entries.
     pub(super) deferred: BTreeSet<QueueId>,
 }
 
@@ -31,7 +31,8 @@ impl Bounds {
         }
     }
 
-    /// Raises the row limit for routing, which cannot be left to later entries.
+    /// Raises the transaction's limit on rows touched, because routing through exchanges cannot be
+    /// left to later Raft entries.
     pub(super) fn allow_routing(&mut self) {
         self.rows_max = COMMAND_ROWS_MAX + ROUTING_ROWS_MAX;
     }
@@ -48,7 +49,8 @@ impl Bounds {
         .into())
     }
 
-    /// Whether a queue can get its routed messages in this entry.
+    /// Whether the transaction has enough budget left to store a queue's routed messages in this
+    /// Raft entry.
     pub(super) fn has_capacity<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,

@@ -28,13 +28,14 @@ pub(super) fn version<S: Store>(
     Ok(found.map_or(0, |value| value.version))
 }
 
-/// The origin of a write, which decides the quotas that apply.
+/// Who writes a KV key, which decides the quotas that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
     Client,
-    /// The node, with [`QuotaUse::Reserve`] or [`QuotaUse::Exempt`].
+    /// The server itself, which may exceed the quotas: see [`QuotaUse::Reserve`] and
+    /// [`QuotaUse::Exempt`].
     Node(QuotaUse),
-    /// The state machine, for a fan-in or an event.
+    /// The state machine, when it stores the state of a fan-in or an event.
     Join {
         needs_quota: bool,
     },
@@ -87,8 +88,8 @@ pub(super) fn write<S: Store>(
             Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
             Writer::Client | Writer::Join { needs_quota: true } => {
                 check_growth(tx.namespace(namespace)?, &counts)?;
-                // A reopened fan-in is charged like a new key, because its final message may exceed
-                // the quota.
+                // A write that turns an existing value into an incomplete fan-in is charged like a
+                // new key, because the fan-in's final message may exceed the quota.
                 let reopens =
                     |old: &&Value| tx.version >= JOINS && joins::reopens_fan_in(put, &old.value);
                 let before = old
@@ -129,7 +130,8 @@ pub(super) fn write<S: Store>(
     Ok(version)
 }
 
-/// Refuses growth beyond a limit. A namespace whose quota was lowered can still overwrite its keys.
+/// Refuses a write that grows the KV beyond its quota. A namespace whose quota was lowered can
+/// still overwrite its keys.
 fn check_growth(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
     let quotas = after.quotas();
     if after.records > before.records {

@@ -89,8 +89,8 @@ pub(super) fn holder<S: Store>(
     }
 }
 
-/// The first position of the range that is not leased under the given tokens to the holder of its
-/// first message.
+/// Checks that one consumer holds all of `leases` under the given tokens. Returns the first
+/// position for which that is not so.
 fn first_not_held<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

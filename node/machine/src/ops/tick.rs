@@ -54,7 +54,8 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     // Release the leases of ended sessions first, so that they are not treated as expired.
     let is_complete = session_end::resume(tx)? && following::resume(tx)?;
     let before = tx.steps.len();
-    // Always make some progress: a tick that did nothing would only be followed by another.
+    // Always make some progress, even over budget: a tick that did nothing would only be followed
+    // by another.
     while is_complete && (!tx.is_full() || tx.steps.len() == before) {
         let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
             break;
@@ -75,15 +76,16 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
                 tx.steps.extend(due.map(|due| part.into_step(time_ms, due)))
             }
             Some(_) => {}
-            // The deadline is obsolete, for example because its queue was deleted. Removing it here
-            // saves the sweep the work.
+            // The timer is obsolete, for example because its queue was deleted. Removing it here
+            // saves garbage collection the work.
             None => tx.rows.delete(&Key::read(&row)?)?,
         }
     }
     workflows::resume(tx)?;
     scan::resume(tx)?;
     if is_complete && !awaits_consumers(tx)? {
-        // Consumers that have not migrated yet still read the rows under a subscription's old id.
+        // Collect garbage only now: after a seek or purge, consumers read the subscription's old
+        // state until they have been moved to the new one.
         garbage::sweep(tx)?;
     }
     split::sweep(tx)?;
@@ -91,14 +93,14 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
 }
 
 /// Whether garbage collection must wait for the consumers of a deleted subscription to end. Checks
-/// the active version as well as the entry's, because older entries may still follow a version
-/// raise.
+/// the cluster's active format version as well as the Raft entry's, because entries of an older
+/// version may still follow an upgrade.
 fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(following::is_ending(tx)?
         && tx.version.max(versions::active(tx.rows.uncharged_store())?) >= JOINS)
 }
 
-/// The queue, subscription and range of positions that a tick processed for one deadline.
+/// The queue, subscription and range of positions that a tick processed for one due timer.
 struct Part {
     queue: u64,
     sub: u32,
@@ -107,7 +109,8 @@ struct Part {
 }
 
 impl Part {
-    /// An empty `Part`, for work that has already recorded its own progress in `Tx::steps`.
+    /// An empty `Part`, returned by timer handlers that have already recorded their own progress in
+    /// `Tx::steps`.
     const REPORTED: Self = Self {
         queue: 0,
         sub: 0,
@@ -124,7 +127,7 @@ impl Part {
         }
     }
 
-    /// A `Part` for work that has neither a queue nor positions.
+    /// Describes a timer's work that concerns only the object `id`, and no queue or messages.
     fn single(id: u64) -> Self {
         Self {
             queue: 0,
@@ -152,8 +155,8 @@ impl Part {
     }
 }
 
-/// Processes as much of a deadline as the work budget allows. Returns `None` if its subject no
-/// longer exists.
+/// Does as much of a due timer's work as the work budget allows. Returns `None` if the object that
+/// the timer was set for no longer exists.
 fn process_deadline<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
@@ -215,7 +218,7 @@ fn check_cut<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, S
     }))
 }
 
-/// The run (range of messages) that a deadline refers to, if its subscription still exists.
+/// The range of messages that a timer was set for, if its subscription still exists.
 fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run)>, StoreError> {
     let mut fields = Fields::of(row);
     let first = fields.u64()?;
@@ -239,8 +242,8 @@ fn end_within_budget<S: Store>(
     Ok(run.first + run.count.min(tx.message_budget(sub)?))
 }
 
-/// Like [`end_within_budget`], for expiring leases, each of which may revoke the other leases of
-/// its key.
+/// The position up to which the work budget allows expiring leases. Unlike [`end_within_budget`],
+/// it allows for each expiry revoking the other leases of its message key.
 fn lease_end_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -251,7 +254,7 @@ fn lease_end_within_budget<S: Store>(
     Ok(run.first + (to - run.first).div_ceil(of_key))
 }
 
-/// Expires the range of leases that a deadline refers to.
+/// Expires the range of leases whose timer has fired.
 fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
@@ -375,8 +378,8 @@ fn expire_messages<S: Store>(
     Ok(Some(part(to)))
 }
 
-/// Removes a producer session that has been idle for its time to live. Otherwise moves the
-/// deadline, which publishes do not update.
+/// Removes a producer session that has been idle for its time to live. Otherwise resets its timer,
+/// which publishes do not do.
 fn check_idle<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let id = key::last_u64(row)?;
     let now_ms = tx.now_ms;

@@ -44,8 +44,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     rules::check_named(tx, namespace, command)?;
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
-    // Limit the entry's routing work here. Its cost depends on the state, so the leader cannot
-    // limit it when it fills the entry.
+    // Limit the routing work per Raft entry here. Its cost depends on the state, so the leader
+    // cannot limit it when it batches commands.
     if is_routed
         && tx.version >= OUTBOXES
         && tx
@@ -103,8 +103,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check(tx)?;
         }
-        // Repeat the key deletions. The first pass kept any incomplete fan-in or event, which the
-        // transaction's joins may have completed since.
+        // Repeat the KV deletions. The first pass spared any incomplete fan-in or event, which this
+        // transaction may have completed since.
         for put in command
             .put
             .iter()
@@ -266,9 +266,9 @@ fn settle_all<S: Store>(
     Ok(())
 }
 
-/// Acknowledges a workflow step's message and reports the step as failed. If no run awaits the
-/// outcome from this subscription, the failure would go unnoticed, so the message is parked
-/// instead.
+/// Acknowledges the message of a workflow step, and reports the step as failed. If no workflow run
+/// awaits the outcome from this subscription, the failure would go unnoticed, so the message is
+/// parked instead.
 fn fail_step<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -301,8 +301,8 @@ fn take_parked<S: Store>(
     let queue = lookup::queue(&tx.rows, &command.namespace, &one.queue)?;
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
     settings::forbid_removal(tx, queue)?;
-    // Refuse to move a workflow step's message: the step would fail, although the moved copy could
-    // still take effect.
+    // Refuse to take a parked message that a workflow step awaits: the step would fail, although a
+    // copy that the transaction publishes could still take effect.
     if outcomes::is_awaited(tx, sub, one.position)? {
         return Err(Refusal::InUse {
             name: one.queue.clone(),
@@ -359,7 +359,8 @@ fn publish_by_subject<S: Store>(
     for (at, message) in messages.heads().enumerate() {
         if !known.contains_key(&message.subject) {
             let found = split::routed_to(tx, namespace, command, &message.subject, &mut owners)?;
-            // Matching the patterns costs as much as reading them.
+            // Charge the work budget for matching the route patterns, which costs as much as
+            // reading them.
             tx.rows.charge_rows(found.len() as u64);
             bounds.check(tx)?;
             known.insert(message.subject.clone(), found);
@@ -462,7 +463,8 @@ pub(super) fn find_receipt<S: Store>(
     }))
 }
 
-/// Keeps the receipt if there is a session, and replies.
+/// Stores a committed transaction's receipt if it has a producer session, so that a retry gets the
+/// same reply. Returns that reply.
 pub(super) fn finish_commit<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,

@@ -82,8 +82,8 @@ pub(crate) fn put_layout<S: Store>(
     }
     record_split(tx, &before, &layout)?;
     if std::mem::take(&mut progress.is_recovering) {
-        // Catalogue copies that were unreachable during the recovery may have higher revisions and
-        // user ids.
+        // Shards that were unreachable during the recovery may have catalogue copies with higher
+        // revisions and user ids, so skip past those.
         let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
         progress.begun = progress.begun.max(ids.numbers_from);
         ids.last_user = ids.last_user.max(ids.numbers_from);

@@ -72,8 +72,8 @@ pub(crate) fn check_limit(all: &Namespaces) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Removes the tombstone of a namespace name, and returns where its positions, tokens and KV
-/// versions resume.
+/// Removes the tombstone that a deleted namespace left under this name. Returns where the new
+/// namespace's positions, lease tokens and KV versions start.
 pub(crate) fn take_tombstone<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,
@@ -88,8 +88,8 @@ pub(crate) fn take_tombstone<S: Store>(
     Ok(former.or(all.floor).unwrap_or_default())
 }
 
-/// Stores a tombstone for a deleted namespace, unless the floor shared by all names already covers
-/// its numbers.
+/// Stores a deleted namespace's last position, lease token and KV version as a tombstone, unless
+/// every new namespace already starts above those.
 pub(crate) fn store_tombstone<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,
@@ -98,7 +98,8 @@ pub(crate) fn store_tombstone<S: Store>(
 ) -> Result<(), StoreError> {
     let floor = all.floor.unwrap_or_default();
     if ends.max(floor) != floor {
-        // The name can already have a tombstone only in a recovered shard 0.
+        // The name can already have a tombstone, but only if shard 0 was recovered after a data
+        // loss.
         let former: Option<Ends> = row::get(&tx.rows, &key::namespace_tombstone(name))?;
         tx.put_message(
             &key::namespace_tombstone(name),
@@ -195,8 +196,8 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if row.tombstones > 0 || has_relayed {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
-    // Keep the counters of the sessions and bytes that remain. Producer sessions expire and deleted
-    // queues are swept, after which the row is empty and is deleted.
+    // Keep counting what outlives the namespace. Once its producer sessions have expired and its
+    // deleted queues are garbage-collected, the row is empty and is deleted.
     let Namespace {
         producers,
         consumers,
@@ -216,8 +217,8 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     Ok(())
 }
 
-/// Merges one deleted namespace's tombstone into the floor: the position, token and KV version at
-/// which names without a tombstone start.
+/// Removes one deleted namespace's tombstone, and raises the position, lease token and KV version
+/// at which all new namespaces without a tombstone start.
 fn merge_tombstone<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
     let tombstones = key::all(Table::NamespaceTombstone);
     let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else {

@@ -103,7 +103,7 @@ fn put_user<S: Store>(
     let mut access: Access = row::get(&tx.rows, &key::access())?.unwrap_or_default();
     remove_user(tx, &mut access, &name)?;
     if let Some(user) = user {
-        // After a data loss in shard 0, the id may belong to another name here.
+        // After a data loss in shard 0, this shard may still have the user id under another name.
         if let Some(Caller { name: other, .. }) = row::get(&tx.rows, &key::caller(id))? {
             remove_user(tx, &mut access, &other)?;
         }
@@ -155,8 +155,8 @@ fn put_placement<S: Store>(
     let mut local = lookup::find_namespace(&tx.rows, name)?;
     let is_importing = tx.role.is_importing();
     if placement.was_split && !placement.shards.contains(&shard) && !is_importing {
-        // A split has moved this namespace away. If it exists here, a recovery or restore has
-        // brought back its old rows.
+        // A shard split has moved this namespace away. If it exists here, a recovery or restore has
+        // brought back outdated data.
         if local.take().is_some() {
             split::stop_serving(tx, [name.as_str()])?;
         }
@@ -164,7 +164,8 @@ fn put_placement<S: Store>(
             split::schedule_sweep(tx)?;
         }
     }
-    // A recovered shard 0 keeps the namespaces that it stores itself.
+    // When shard 0 recovers its catalogue from another shard's copy, it keeps the namespaces that
+    // it stores itself.
     if shard == 0 && local.is_some() {
         return Ok(());
     }
@@ -174,8 +175,8 @@ fn put_placement<S: Store>(
         Some(id) if is_wanted => {
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas)
         }
-        // Create the namespace, unless a split is importing it. The update that ends an import may
-        // also place a new namespace here.
+        // Create the namespace, unless a shard split is importing it. The catalogue update that
+        // ends an import may also place a new namespace here.
         None if is_wanted && !(is_importing && placement.was_split) => {
             let id = create(tx, name, floor.max(placement.floor.into()))?;
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas);

@@ -101,8 +101,8 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     Ok(Reply::Attached(attached))
 }
 
-/// Sets the credit to 0 for the consumers that attached [once](Attach::once) in this entry and got
-/// messages.
+/// Sets the credit to 0 for each consumer that attached for a [single poll](Attach::once) in this
+/// Raft entry and got messages.
 pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut attached = std::mem::take(&mut tx.attached_once);
     let served = tx.effects.iter().filter_map(|effect| match effect {
@@ -151,7 +151,7 @@ fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Resul
     })
 }
 
-/// Validates how long a session outlives its stream; 0 selects the default.
+/// Validates how long a session is kept after its consumer disconnects. 0 means the default.
 pub(crate) fn session_timeout_ms(given: u64) -> Result<u64, Refusal> {
     let least = SESSION_TIMEOUT_MS_MIN;
     let most = SESSION_TIMEOUT_MS_MAX;
@@ -164,7 +164,7 @@ pub(crate) fn session_timeout_ms(given: u64) -> Result<u64, Refusal> {
     )
 }
 
-/// Validates a consumer's credit in bytes; 0 selects the default.
+/// Validates a consumer's credit in bytes. 0 means the default.
 pub(crate) fn credit_bytes(given: u64) -> Result<u64, Refusal> {
     in_range(
         "credit_bytes",
@@ -185,8 +185,8 @@ pub(crate) fn capped_credit(sub: &Sub, credit: u32) -> u32 {
     }
 }
 
-/// Adds a session without credit. `over` is an earlier consumer with the same session name, whose
-/// subscription was deleted. That consumer is ended first.
+/// Adds a consumer session without credit. `over` is an earlier consumer with the same session
+/// name, whose subscription was deleted. That consumer is ended first.
 fn add_session<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -231,8 +231,8 @@ fn add_session<S: Store>(
             queue: sub.queue.queue,
             sub: sub.sub,
             seat,
-            // Copied, because the row outlives the entry and a slice would pin the entry's whole
-            // buffer.
+            // Copy the name: the row outlives the Raft entry, and a slice would keep the entry's
+            // whole buffer in memory.
             session: bytes::Bytes::copy_from_slice(session.bytes()),
             ..Consumer::default()
         });

@@ -18,13 +18,13 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::{ids, lookup};
 
-/// Applies one cancel of a transaction.
+/// Cancels one message as part of a transaction.
 pub(crate) fn cancel<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
     command: &Cancel,
 ) -> Result<(), Stop> {
-    // Event waiters are stored in partition 0.
+    // The message may be one that waits for an event. Those waits are stored in partition 0.
     let is_waiter =
         tx.version >= JOINS && command.position == 0 && command.id.starts_with(EVENT_PREFIX);
     let first = (is_waiter && !namespace.contains('@')).then(|| bind(namespace, 0));
@@ -53,7 +53,8 @@ pub(crate) fn cancel<S: Store>(
     }
 }
 
-/// Cancels a message in any state. `name` is the name of its queue.
+/// Cancels an unfinished message, whether it is ready, leased, delayed or parked. `name` is the
+/// name of its queue.
 pub(crate) fn cancel_unfinished<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

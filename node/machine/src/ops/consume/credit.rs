@@ -23,7 +23,8 @@ pub(crate) fn credit<S: Store>(tx: &mut Tx<'_, S>, command: Credit) -> Done {
     Ok(Reply::Done)
 }
 
-/// The subscription of a consumer. Refuses a command from an earlier generation of the session.
+/// Refuses a command from an earlier generation of a consumer session. Otherwise returns the
+/// consumer's subscription.
 pub(crate) fn check_generation<S: Store>(
     tx: &mut Tx<'_, S>,
     consumer: u64,

@@ -13,8 +13,8 @@ use crate::tables::SubId;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// A settle range, or several adjacent ones merged, so that settling message by message costs no
-/// more than settling in ranges.
+/// Consecutive messages that are settled in the same way. Adjacent ranges of a request are merged,
+/// so that settling message by message costs no more than settling in ranges.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Range {
     pub(crate) first: u64,
@@ -26,7 +26,7 @@ pub(crate) struct Range {
     pub(crate) reason: u32,
 }
 
-/// Consecutive messages within a run (range) of leased messages.
+/// The part of a settled range that falls within one stored range of leased messages.
 pub(crate) struct Part {
     pub(crate) run: Run,
     pub(crate) from: u64,
@@ -102,8 +102,8 @@ impl Range {
         })
     }
 
-    /// Whether the outcome may revoke the leases ordered after this range. Such ranges are applied
-    /// last.
+    /// Whether settling this range may revoke the leases of later messages, as requeuing does in an
+    /// ordered subscription. Such ranges are applied last.
     pub(crate) fn may_revoke(&self) -> bool {
         !matches!(self.outcome, Outcome::Ack | Outcome::Extend)
     }
@@ -124,8 +124,8 @@ impl Range {
         attempt: u32,
         settings: &Settings,
     ) -> RetryTime {
-        // A delay of 0 selects the backoff, so 1 stands for no delay. The messages are then ready
-        // at once, so that later ones cannot overtake them.
+        // A delay of 0 means the subscription's backoff, so 1 stands for no delay. The messages are
+        // then ready at once, so that later ones cannot overtake them.
         match self.delay_ms == 1 && tx.version >= OUTBOXES {
             true => RetryTime::Now,
             false => RetryTime::At(
@@ -188,7 +188,7 @@ impl Range {
         Ok((parts, refused))
     }
 
-    /// Appends the refusals for the positions `from..to`.
+    /// Adds to the list of refusals why the messages at the positions `from..to` cannot be settled.
     fn refuse(
         &self,
         tail: u64,
@@ -236,7 +236,7 @@ fn push_refusal(
     first_token: u64,
     refusal: Refusal,
 ) {
-    // A settle has at most `SETTLE_MESSAGES_MAX` messages.
+    // The count fits in a `u32`: a settle has at most `SETTLE_MESSAGES_MAX` messages.
     let count = count as u32;
     match refused.last_mut() {
         Some(last)

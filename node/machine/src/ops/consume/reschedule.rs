@@ -58,8 +58,9 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     Ok(Reply::Done)
 }
 
-/// Returns a message's position and its delayed runs. Refuses the command unless the message is
-/// delayed in every subscription that has not finished it.
+/// Returns a message's position, and the range of delayed messages that holds it in each
+/// subscription. Refuses the command unless it is delayed in every subscription that has not
+/// finished it.
 pub(crate) fn delayed_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -86,7 +87,7 @@ pub(crate) fn delayed_runs<S: Store>(
     Ok((position, found))
 }
 
-/// Updates a message's due time in its chunk, and shifts its expiry by the same amount.
+/// Updates a stored message's due time, and shifts its expiry by the same amount.
 fn move_times<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

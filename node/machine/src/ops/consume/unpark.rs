@@ -83,7 +83,7 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
     })
 }
 
-/// Continues a job that is due.
+/// Continues a background job that redrives or discards parked messages, when its timer fires.
 pub(crate) fn resume_job<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::last_u64(deadline)?;
     let (time_ms, _) = key::deadline(deadline)?;
@@ -120,7 +120,7 @@ fn sub_of(job: &Job) -> SubId {
     }
 }
 
-/// How many messages a job may have redriven or discarded by now.
+/// How many parked messages the job's rate limit allows it to have redriven or discarded by now.
 fn rate_allowance(job: &Job, now_ms: u64) -> u64 {
     if job.per_second == 0 {
         return u64::MAX;
@@ -156,8 +156,8 @@ fn store_job<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), Sto
     tx.put_message(&key::job(id), &job)
 }
 
-/// Advances a job within the work budget. It always makes some progress if the job's rate allows.
-/// Returns true if the job is complete.
+/// Redrives or discards more of a job's parked messages, within the work budget. Always makes some
+/// progress if the job's rate limit allows. Returns true if the job is complete.
 fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError> {
     let id = sub_of(job);
     tx.touch(id);
@@ -170,8 +170,8 @@ fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, Stor
         process_parked_runs(tx, id, job, limit)?;
         begun = true;
     }
-    // In a workflow, a key is parked exactly while its run is parked, so the job must not unpark
-    // keys separately.
+    // In a workflow, a message key is parked exactly as long as its workflow run is, so keys must
+    // not be unparked separately.
     if tx.sub(id)?.is_workflow {
         return Ok(true);
     }
@@ -189,8 +189,8 @@ fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, Stor
     Ok(true)
 }
 
-/// How many messages the job's next step may redrive or discard. 0 means that it must wait for a
-/// later entry.
+/// How many parked messages the job may redrive or discard next. 0 means that it must wait for a
+/// later Raft entry.
 fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, StoreError> {
     if begun && tx.is_full() {
         return Ok(0);
@@ -217,7 +217,8 @@ fn next_parked_run(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<Run>
             }
         }
     };
-    // Redriven messages may have been parked again, and merged with runs beyond the job's end.
+    // Redriven messages may have been parked again, and merged with parked ranges beyond the last
+    // position that this job covers.
     Ok(run.filter(|run| run.first.max(next) < job.end))
 }
 
@@ -230,8 +231,8 @@ fn process_parked_runs<S: Store>(
     limit: u64,
 ) -> Result<(), StoreError> {
     if job.action() == Action::Redrive {
-        // If the queue was partitioned since the job began, skip the messages that the other
-        // partitions no longer wait for.
+        // If the queue was partitioned since the job began, skip the parked messages that the other
+        // partitions no longer wait for. Redriving those could break per-key order.
         job.next_position = job.next_position.max(tx.sub(id)?.cut_checked);
     }
     let next = job.next_position;
@@ -272,7 +273,7 @@ fn process_parked_runs<S: Store>(
     Ok(())
 }
 
-/// Redrives or discards the messages of a parked key.
+/// Redrives or discards the parked messages of one message key.
 fn process_parked_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,

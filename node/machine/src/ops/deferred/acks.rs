@@ -17,10 +17,11 @@ use crate::tx::Tx;
 
 #[derive(Default)]
 pub(super) struct Acks {
-    /// The stored runs (ranges of leased messages) that were looked up, keyed by their first
-    /// positions.
+    /// Caches the stored ranges of leased messages that were looked up, by subscription and first
+    /// position.
     runs: BTreeMap<(SubId, u64), Run>,
-    /// The end of each acknowledged range, by its first position. Each lies within one of `runs`.
+    /// The acknowledged ranges that are not written yet, as a map from first position to end. Each
+    /// lies within one of the leased ranges in `runs`.
     acked: BTreeMap<(SubId, u64), u64>,
 }
 
@@ -41,7 +42,8 @@ pub(super) fn check<S: Store>(
     range: &Range,
     acks: &mut CommandAcks,
 ) -> Result<Option<u64>, StoreError> {
-    // Traced queues cannot defer: a trace lists events in command order, each with its user.
+    // Do not buffer acknowledgements in a queue with tracing: its trace must list them in command
+    // order, each with its user.
     if range.outcome != Outcome::Ack || tx.queue(sub.queue)?.settings.trace_bytes > 0 {
         return Ok(None);
     }

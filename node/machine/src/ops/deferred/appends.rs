@@ -23,18 +23,20 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
-/// Publishes to a queue with more subscriptions than this are not deferred.
+/// Publishes to a queue with more subscriptions than this are written at once, instead of being
+/// buffered and combined.
 pub(super) const SUBS_MAX: usize = 16;
-/// Rows that writing a chunk touches, apart from its subscriptions.
+/// The rows touched by writing one chunk (stored batch), not counting the updates to subscriptions.
 const CHUNK_ROWS: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Appends {
-    /// The queues checked so far; `None` for one whose publishes cannot be deferred.
+    /// The buffered publishes of each queue checked so far. `None` for a queue whose publishes must
+    /// be written at once.
     queues: BTreeMap<QueueId, Option<Target>>,
-    /// The total size of the deferred messages.
+    /// The total size of the buffered messages.
     bytes: u64,
-    /// An upper bound on the rows touched by writing the deferred messages.
+    /// An upper bound on the rows that writing the buffered messages will touch.
     rows: u64,
 }
 
@@ -62,8 +64,9 @@ impl Target {
     }
 }
 
-/// Whether these publishes of a command are certain to succeed and fit in the entry's work budget.
-/// `more_bytes` is the size of anything else that the command stores.
+/// Whether a command's publishes may be buffered and written later: they must be certain to
+/// succeed, and fit in the Raft entry's work budget. `more_bytes` is the size of anything else that
+/// the command stores.
 pub(in crate::ops) fn can_defer<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -94,7 +97,8 @@ pub(in crate::ops) fn can_defer<S: Store>(
             return Ok(false);
         }
     }
-    // Bytes freed by deferred acknowledgements are not counted, so this errs towards not deferring.
+    // Bytes that buffered acknowledgements will free are not counted, so this errs towards writing
+    // at once.
     Ok(rows < tx.budget_for(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
 }
 
@@ -212,8 +216,8 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Concatenates `parts`. The result is a slice of the entry if they are adjacent there, and
-/// otherwise a copy with the same bytes.
+/// Concatenates `parts`. If they are adjacent in the Raft entry, the result is a slice of it, which
+/// saves a copy.
 fn concatenated(entry: &Bytes, parts: &[Bytes]) -> Bytes {
     let offset = |part: &Bytes| part.as_ptr().addr().checked_sub(entry.as_ptr().addr());
     let slice = parts.first().and_then(offset).and_then(|from| {

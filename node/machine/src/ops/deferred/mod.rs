@@ -46,11 +46,12 @@ impl Deferred {
     }
 }
 
-/// Applies a validated operation, and defers its writes if possible.
+/// Applies a validated operation. If possible, its writes are buffered, to be combined with those
+/// of later commands in the Raft entry.
 pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
     let deferred = match &op {
         _ if tx.version < BATCHED => return op.apply(tx),
-        // A publish decides itself whether to defer, after checking its session.
+        // A publish decides for itself whether to buffer its writes, after checking its session.
         Op::Publish(_) => return op.apply(tx),
         Op::Transact(command) => plain::transact(tx, command),
         Op::Settle(command) => plain::settle(tx, command),
@@ -66,10 +67,12 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
     }
 }
 
-/// Writes everything that was deferred, and clears the cached lookups.
+/// Writes the buffered acknowledgements, publishes and receipts of earlier commands, and clears the
+/// cached lookups.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     tx.deferred.names = names::Names::default();
-    // Acknowledgements first: a new message needs fewer rows if no earlier one still holds its key.
+    // Write acknowledgements first: a new message is cheaper to store if no earlier message with
+    // its key is still unfinished.
     acks::write(tx)?;
     appends::write(tx)?;
     receipts::write(tx)

@@ -1,5 +1,5 @@
-//! Caches the name lookups of deferred commands. Only commands that are not deferred can change a
-//! name, and they clear the cache.
+//! Caches name lookups for commands whose writes are buffered. Only other commands can create or
+//! delete a name, and they clear the cache.
 
 use smallvec::SmallVec;
 
@@ -9,7 +9,8 @@ use crate::store::Store;
 use crate::tables::{QueueId, SubId};
 use crate::tx::Tx;
 
-/// The maximum cached names of each kind. The lookup is linear.
+/// The maximum cached names of each kind (namespace, queue or subscription). It is small because
+/// the lookup is linear.
 const REMEMBERED_MAX: usize = 16;
 
 #[derive(Default)]
@@ -19,7 +20,8 @@ pub(super) struct Names {
     subs: Known<QueueId, SubId>,
 }
 
-/// Cached lookups, each as (parent, name, id). Most entries have one, with a short name.
+/// Cached name lookups, each as (parent, name, id). Most Raft entries need only one, with a short
+/// name, so that case does not allocate.
 type Known<P, T> = SmallVec<[(P, SmallVec<[u8; 32]>, T); 1]>;
 
 fn cached_lookup<P: PartialEq, T: Copy>(

@@ -1,5 +1,5 @@
-//! Defers plain transactions and settles. If a command must take the regular path, each function
-//! returns `None` or a refusal, and changes nothing.
+//! Buffers the writes of simple transactions and settles, to combine them within a Raft entry. If a
+//! command does not qualify, each function returns `None` or a refusal, and changes nothing.
 
 use quorate_simpoint::{Bug, planted};
 use smallvec::SmallVec;
@@ -17,16 +17,17 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The maximum publishes, keys or requirements of a transaction whose writes are deferred. This
-/// keeps it far below the work limits.
+/// The maximum publishes, KV writes or preconditions in a transaction whose writes may be buffered.
+/// This keeps it far below the limits on a transaction's work.
 const PARTS_MAX: usize = 16;
-/// The maximum messages that a transaction may acknowledge if its writes are to be deferred.
+/// The maximum messages that a transaction may acknowledge if its writes are to be buffered and
+/// combined with those of other commands.
 const ACKS_MAX: u64 = 256;
 
 const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REACH_MAX);
 
-/// Whether the transaction reads nothing that deferred commands change, except the leases that it
-/// acknowledges.
+/// Whether the transaction is simple enough to run while earlier commands' writes are still
+/// buffered: it reads nothing that they change, except the leases that it acknowledges.
 fn is_plain(command: &Transact) -> bool {
     let Transact {
         require,
@@ -129,8 +130,8 @@ pub(super) fn transact<S: Store>(
 /// The leases that a transaction acknowledges, and the new versions of the keys that it wrote.
 type Checked = (acks::CommandAcks, Vec<u64>);
 
-/// Checks requirements and leases, then writes the keys, which is the last step that can be
-/// refused.
+/// Checks a transaction's preconditions and leases, then writes its KV keys. Nothing after that can
+/// refuse the transaction.
 fn check_and_put<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -79,8 +79,8 @@ pub(super) fn wait<S: Store>(
     })
 }
 
-/// The delayed message that serves as the timer of a wait for an event, by the partition that it is
-/// meant for.
+/// Whether a wait for an event has a timer (a delayed copy of the message that it will publish),
+/// and which partition that message belongs to.
 enum Timer {
     /// The message to publish when the wait ends belongs to this partition.
     Own,
@@ -114,10 +114,9 @@ fn set_timer<S: Store>(
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
     let would_displace = is_elsewhere
         && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
-    // Store no timer if it would displace other messages, or if this transaction also signals the
-    // event. That signal would need the timer to be scanned, which may happen only after the
-    // transaction.
-    // A workflow has no delayed messages.
+    // Store no delayed message as the wait's timer if it would displace other messages, or if the
+    // queue is a workflow, which has no delays. Nor if this transaction also signals the event: the
+    // signal could not cancel a timer that subscriptions have not scanned yet.
     if would_displace || home.is_paired || tx.queue(queue)?.workflow.is_some() {
         Encoded::of(&message)
             .messages()
@@ -202,8 +201,9 @@ pub(super) fn signal<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Publishes the message of a wait whose timer was just cancelled. If the message is relayed to
-/// another partition, its relay number is recorded in the timer's status.
+/// Publishes the message of a wait for an event, after the delayed copy that served as its timer
+/// was cancelled. If the message is relayed to another partition, its relay number is recorded in
+/// that copy's status.
 fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -240,7 +240,7 @@ pub(super) fn take_timer<S: Store>(
     };
     let position = match then.timer {
         Some(position) => chunk::at(&tx.rows, queue, position)?.map(|_| position),
-        // Only a wait without a timer message stores its queue's epoch.
+        // A stored queue epoch means that this wait has no timer message to look for.
         None if then.epoch.is_some() => None,
         None => ids::position_of(tx, queue, key)?,
     };
@@ -248,7 +248,8 @@ pub(super) fn take_timer<S: Store>(
         return Ok(None);
     };
     for sub in tx.queue(queue)?.subs.clone() {
-        // The subscription has not scanned the timer yet. A tick will do that soon.
+        // The subscription has not scanned the timer's delayed message yet, so it cannot be
+        // cancelled. A tick will scan it soon.
         if position >= tx.sub(SubId { queue, sub })?.scanned_end(u64::MAX) {
             return Err(Refusal::Postponed.into());
         }
@@ -308,8 +309,9 @@ pub(super) fn time_out_without_timer<S: Store>(
     Ok(Record::Waiting(then.due_at(0)))
 }
 
-/// Keeps the timeout of a wait whose event record is about to be deleted. If the timeout depends on
-/// the record, the waiting message is published with a delay in its own partition instead.
+/// Makes a wait for an event still time out after the event's KV record is deleted. If the timeout
+/// depends on that record, the wait's message is published now, with a delay, in the partition
+/// where it belongs.
 pub(super) fn detach_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -343,8 +345,8 @@ pub(super) fn detach_waiter<S: Store>(
     published
 }
 
-/// The message to publish when a wait without a timer times out, unless its queue was purged or
-/// deleted.
+/// The message to publish on the timeout of a wait that has no delayed message as its timer. `None`
+/// if its queue was purged or deleted.
 fn untimed_timeout_message<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
@@ -354,8 +356,9 @@ fn untimed_timeout_message<S: Store>(
     Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 
-/// Handles a relayed wait for an event that already has a waiter, so that the new wait can only
-/// time out. Its message gets no id, because the first waiter's message has that id.
+/// Handles a wait, relayed from another partition, for an event that is already being waited for.
+/// The second wait can only time out. Its message gets no id, because the first wait's message has
+/// that id.
 pub(super) fn time_out_surplus_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,

@@ -20,7 +20,7 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 use crate::{lookup, transit};
 
-/// The partition in which a change to a fan-in or event (a step) is applied.
+/// The partition in which a `Join` (a change to a fan-in or event) is being applied.
 pub(super) struct Home {
     pub(super) id: u32,
     /// The name of the namespace, without a partition suffix.
@@ -30,7 +30,7 @@ pub(super) struct Home {
     pub(super) is_accepted: bool,
     /// Whether the same transaction both waits for this event and signals it.
     pub(super) is_paired: bool,
-    /// The queue and position at which the join's message was published, if it was.
+    /// The queue and position at which the message of the fan-in or event was published, if it was.
     pub(super) published: Option<Placed>,
 }
 
@@ -58,7 +58,8 @@ impl Home {
         partitions::bind(&self.namespace, self.partition)
     }
 
-    /// A template for this partition's outboxes, with the fields that they all share.
+    /// The fields that all outboxes from this partition to others have in common. The caller fills
+    /// in the rest.
     pub(super) fn outbox(&self) -> Transit {
         Transit {
             namespace: self.namespace.clone(),
@@ -115,7 +116,8 @@ impl Home {
         Ok(plan?.execute(tx)?)
     }
 
-    /// Like [`Self::publish`], but exempt from the byte quota.
+    /// Publishes the message of a fan-in or event like [`Self::publish`], but exempt from the byte
+    /// quota.
     pub(super) fn publish_ignoring_byte_quota<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -125,8 +127,8 @@ impl Home {
         Joining::Exempt.with_exemption(tx, |tx| self.publish(tx, queue, message))
     }
 
-    /// Publishes a join's message. If the `Join` can no longer be refused and the queue cannot take
-    /// the message now, the message waits in an outbox.
+    /// Publishes the message of a fan-in or event. If the queue cannot take it now, but the client
+    /// was already told that its `Join` succeeded, the message waits in an outbox and is retried.
     pub(super) fn publish<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -180,8 +182,9 @@ impl Home {
     }
 }
 
-/// Whether the partition that relayed the `Join` lacks the queue and still has earlier messages for
-/// it to relay. The join's message must not overtake those.
+/// Whether the message of a fan-in or event must wait so as not to overtake earlier messages for
+/// its queue. That is so if the partition that relayed the `Join` lacks the queue, and has yet to
+/// relay such messages.
 fn must_wait_for_relayed_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

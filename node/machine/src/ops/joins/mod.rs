@@ -35,7 +35,8 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 use crate::{lookup, quotas, transit, validate};
 
-/// How many of the latest rejections of relayed `Join`s are kept.
+/// How many of the latest rejected changes to fan-ins and events, relayed from other partitions,
+/// are kept for inspection.
 const REJECTIONS_KEPT: usize = 16;
 
 /// The result of applying a `Join`: the new state of its fan-in or event, and the outcome to
@@ -45,8 +46,8 @@ struct Decision {
     outcome: JoinOutcome,
 }
 
-/// Applies the transaction's `Join` with this index, or relays it to the partition that stores its
-/// state.
+/// Applies the transaction's change to a fan-in or event (`Join`) with this index, or relays it to
+/// the partition that stores that state.
 pub(super) fn apply<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -144,8 +145,9 @@ fn write<S: Store>(
     put::write(tx, namespace, &put, writer)
 }
 
-/// Relays a `Join` to the partition that stores its state, and leaves a `Relayed` marker here.
-/// Returns the marker's version, or 0 in partition 0, which needs no marker.
+/// Relays a change to a fan-in or event to the partition that stores its state, and leaves a
+/// `Relayed` marker under its KV key here. Returns the marker's version, or 0 in partition 0, which
+/// needs no marker.
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
     let to = Transit {
         target: join.home,
@@ -163,7 +165,8 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     if here.partition == 0 {
         return Ok(0);
     }
-    // Leave a marker. Otherwise an older client would find no record here, and start a second one.
+    // Leave a marker under the KV key. Otherwise an older client would find nothing here, and start
+    // a second fan-in or event of the same name.
     write(
         tx,
         here.id,
@@ -174,8 +177,9 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     )
 }
 
-/// Whether the message of a fan-in's child is small enough to skip the quota. Each fan-in then
-/// exceeds the quota by at most one such message.
+/// Whether the message that a fan-in's child carries is small enough to be exempt from the byte
+/// quota. Only the last child's message is published, so a fan-in exceeds the quota by at most that
+/// much.
 fn is_quota_exempt_size(join: &Join) -> bool {
     join.message.len() <= KEPT_MESSAGE_BYTES_MAX
 }
@@ -192,8 +196,8 @@ fn push_to_outbox<S: Store>(
         messages: encoded.into(),
         ..Parcel::default()
     };
-    // A timeout's message is not ordered with the messages of other `Join`s, so it is not indexed
-    // by its key.
+    // A fan-in's timeout message need not keep its order with other messages of its key, so it is
+    // not indexed by key.
     let key = if join.kind() == JoinKind::Timeout {
         Bytes::new()
     } else {
@@ -217,8 +221,8 @@ fn push_to_outbox<S: Store>(
     .map(drop)
 }
 
-/// Assigns a join's message to the current partition if it has no key, id or partition. The
-/// transaction's other such messages stay in this partition too.
+/// Assigns the message of a fan-in or event to the current partition if it has no key, id or
+/// partition, like the transaction's other such messages.
 fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
     let mut message = Message::decode(join.message.clone()).unwrap_or_default();
     let is_placed = message.partition.is_some()
@@ -298,7 +302,7 @@ pub(super) fn apply_relayed_join<S: Store>(
     put::write(tx, id, &put, Writer::Join { needs_quota: false }).map(drop)
 }
 
-/// Handles the timer of a fan-in or event. Writing the join's new record removes the timer.
+/// Handles the timeout of a fan-in or event. Writing its new KV record also removes the timer.
 pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let (id, name) = key::of_deadline_kv(deadline)?;
     let Found::Record(record) = joins::read(&tx.rows, id, KvKey::stored(&name)?)? else {

@@ -54,9 +54,9 @@ pub(in crate::ops) fn write_key<S: Store>(
     put::put(tx, id, put)
 }
 
-/// Cancels a wait for an event that has no timer message in this partition. Returns true if the
-/// caller has nothing more to cancel. Only a cancel that cannot fail is relayed, because its
-/// transaction does not learn the result.
+/// Cancels a wait for an event if no delayed message in this partition serves as its timer. Returns
+/// true if the caller has nothing more to cancel. The cancel is relayed to another partition only
+/// if it cannot fail, because its transaction does not learn the result.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -77,7 +77,7 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
             ..Join::default()
         };
         relay(tx, id, namespace, removal)?;
-        // Only partition 0 has every queue.
+        // A queue that is missing here may still exist: only partition 0 has every queue.
         let is_missing = matches!(queue, Err(Stop::Refused(Refusal::UnknownQueue(_))));
         return Ok(is_missing && Home::new(id, namespace, false).partition > 0);
     }
@@ -93,7 +93,8 @@ pub(super) fn apply_relayed<S: Store>(
 ) -> Result<(), Stop> {
     let key = join.key.clone();
     let id = lookup::namespace(&tx.rows, namespace)?;
-    // Ignore a name that has no record: here it may belong to an ordinary key or message.
+    // Ignore a name that is not a fan-in or event in this partition: it may belong to an ordinary
+    // KV key or message.
     if !matches!(
         joins::read(&tx.rows, id, KvKey::of(&key)?)?,
         Found::Record(_)
@@ -123,8 +124,8 @@ pub(super) fn apply_relayed<S: Store>(
     }
 }
 
-/// Relays the deletion of a join, or the cancellation of a wait, to partition 0. Does nothing in
-/// partition 0 itself.
+/// Relays the deletion of a fan-in or event, or the cancellation of a wait, to partition 0. Does
+/// nothing in partition 0 itself.
 fn relay<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -1,5 +1,5 @@
-//! Waits for events that have no timer message. The event's KV record stands in for that delayed
-//! message.
+//! Handles waits for events that lack the delayed message which usually serves as their timer. The
+//! event's KV record stands in for that message.
 
 use quorate_terms::joins::EVENT_PREFIX;
 
@@ -18,8 +18,8 @@ use crate::versions::JOINS;
 
 const WRITER: Writer = Writer::Join { needs_quota: false };
 
-/// Moves the timeout of a wait for an event that has no timer message, or cancels the wait if
-/// `due_ms` is 0. Returns whether such a wait exists.
+/// Moves the timeout of a wait for an event, or cancels the wait if `due_ms` is 0. Only for waits
+/// without a delayed message as their timer. Returns whether such a wait exists.
 pub(in crate::ops) fn reschedule_untimed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -19,9 +19,9 @@ use crate::tables::row::{self, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
 
-/// Records the queue's next position (the cut) in each keyed subscription, so that the new
-/// partitions wait for the messages before it. Refuses a backlog that would hold them back until an
-/// operator acts or a delay ends.
+/// Preserves per-key order when a queue is partitioned: in each subscription ordered by key, the
+/// new partitions wait until partition 0 has finished the existing messages. Refuses a backlog that
+/// would hold them back until an operator acts or a delay ends.
 pub(super) fn hold_back_new_partitions<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -50,8 +50,9 @@ pub(super) fn hold_back_new_partitions<S: Store>(
     Ok(())
 }
 
-/// Makes new keyed subscriptions, which `before` lacks, wait for partition 0's old messages too, if
-/// an existing subscription is still waiting for them.
+/// While a newly partitioned queue still waits for partition 0 to finish its earlier messages,
+/// makes new subscriptions with order `key` wait too. `before` is the queue's definition without
+/// them.
 pub(super) fn hold_back_new_subs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -80,8 +81,8 @@ fn backlog_refusal(sub: &str, kind: &str, advice: &str) -> Stop {
     refusal.into()
 }
 
-/// Lets the new partitions deliver in all of a queue's subscriptions. This gives up the order by
-/// key for the messages left from before the partitioning.
+/// Lets a queue's new partitions deliver at once, in all subscriptions. This gives up per-key order
+/// for the messages left from before the partitioning.
 pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     for (_, id) in lookup::subs(&tx.rows, queue)? {
         if tx.sub(id)?.cut != 0 {
@@ -110,8 +111,8 @@ pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
     })
 }
 
-/// Handles the timer of a newly partitioned queue. Tells the other partitions to start delivering
-/// in each subscription whose old messages partition 0 has finished.
+/// Periodically checks a newly partitioned queue. Tells the other partitions to start delivering in
+/// each subscription in which partition 0 has finished the messages from before the partitioning.
 pub(crate) fn release_if_drained<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -127,14 +128,14 @@ pub(crate) fn release_if_drained<S: Store>(
         Ok(())
     });
     match sent {
-        // If the outbox is full, the next check tries again.
+        // If the outbox to another partition is full, the next periodic check tries again.
         Ok(()) | Err(Stop::Refused(_)) => schedule_check(tx, queue),
         Err(Stop::Store(error)) => Err(error),
     }
 }
 
-/// Applies a relayed subscription definition: whether to wait for partition 0's old messages, and
-/// the lowest token for new leases.
+/// Applies two fields of a subscription's relayed settings: whether to wait until partition 0 has
+/// finished the messages from before the partitioning, and the lowest token for new leases.
 pub(super) fn adopt_hold<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -151,7 +152,8 @@ pub(super) fn adopt_hold<S: Store>(
         sub.next_token = sub.next_token.max(wanted.token_floor);
     }
     tx.touch(id);
-    // Partition 0 adopts a definition only after a restore, which may have lost its timer too.
+    // Partition 0 takes settings from another partition only after a restore, which may also have
+    // lost the timer for this periodic check.
     if is_first && is_new {
         schedule_check(tx, id.queue)?;
     }
@@ -211,8 +213,8 @@ fn skips_parked(sub: &Sub) -> bool {
     )
 }
 
-/// In partition 0: the position of the old message that this subscription's other partitions wait
-/// for before they deliver, if any.
+/// The position of the message from before the partitioning that partition 0 must finish before the
+/// subscription's other partitions deliver, if any. Call in partition 0.
 pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>, StoreError> {
     let sub: Sub = row::get(rows, &key::sub(id))?.unwrap_or_default();
     if sub.cut == 0 || sub.is_held {
@@ -222,8 +224,9 @@ pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>
     first_awaited(rows, id, &queue, &sub, &mut { CUT_PARKED_MAX })
 }
 
-/// The first message from before the partitioning that the other partitions wait for. To bound the
-/// work, a parked message is returned once `skips_left` parked ones have been skipped.
+/// The first message from before the partitioning that partition 0 must finish before the other
+/// partitions deliver. To bound the work, a parked message is returned once `skips_left` parked
+/// ones have been skipped.
 fn first_awaited(
     rows: &impl Read,
     id: SubId,

@@ -1,5 +1,5 @@
-//! Reads the definition of a partitioned queue, and updates a partition's queue to match a
-//! definition.
+//! Builds the definition (all settings and subscriptions) of a partitioned queue, and updates one
+//! partition of the queue to match such a definition.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::{lookup, routes};
 
-/// Builds a queue's definition. A deleted queue has a definition with no partitions.
+/// Collects a partitioned queue's settings and subscriptions, to relay to its other partitions. For
+/// a deleted queue, the result has 0 partitions.
 pub(crate) fn of<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -97,8 +98,8 @@ pub(crate) fn set_partitions<S: Store>(
         .put(&place, row::encode_queue_name_row(id.queue, count))?)
 }
 
-/// Records the number of the definition that this partition has applied, unless the definition
-/// deleted the queue.
+/// Records the relay number of the queue definition (settings) that this partition has just
+/// applied, unless that definition deleted the queue.
 pub(crate) fn set_definition_number<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -127,8 +128,8 @@ pub(crate) fn adopt<S: Store>(
     let (plain, own) = partitions::split(namespace);
     let is_wanted = own < Some(wanted.partitions);
     let mut found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;
-    // A restored partition can have an earlier queue or subscription of the same name. If an
-    // immutable setting differs, that earlier one has since been deleted in partition 0.
+    // A restored partition can have an earlier queue or subscription of the same name. A difference
+    // in an immutable setting shows that partition 0 has since deleted and recreated it.
     let routes = found
         .map(|id| routes::of(&tx.rows, id))
         .transpose()?
@@ -194,7 +195,8 @@ pub(crate) fn adopt<S: Store>(
         wanted.subs,
         wanted.queue.priorities,
     )?;
-    // Update the queue last, because a change of retention deletes what no subscription needs.
+    // Update the queue's settings after its subscriptions, because a change of retention deletes
+    // the messages that no subscription needs.
     let plain = plain.into();
     let queue = wanted.queue;
     apply_in_partition(
@@ -248,7 +250,8 @@ fn adopt_subs<S: Store>(
     for mut sub in wanted.into_iter().filter(|sub| !old.contains(sub)) {
         sub.start = crate::ops::queues::create_sub::relayed_start(tx, id, sub.start)?;
         let exists = old.iter().any(|old| old.name == sub.name);
-        // A queue with priorities refuses an ordered subscription.
+        // Turn priorities off first if they are no longer wanted, since a queue with priorities
+        // refuses a new ordered subscription.
         tx.queue(id)?.settings.priorities &= exists || priorities;
         adopt_sub(tx, namespace, name, sub.clone(), exists)?;
         super::cut::adopt_hold(tx, lookup::sub(&tx.rows, id, &sub.name)?, &sub)?;

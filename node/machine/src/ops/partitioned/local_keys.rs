@@ -13,8 +13,9 @@ use crate::versions::JOINS;
 
 const SEARCHED_QUEUES_MAX: usize = 4096;
 
-/// Updates the number of partitions over which the namespace's local KV keys are spread, if needed.
-/// Call before a queue's own count changes from `before` to the count in the command.
+/// Updates, if needed, the number of partitions over which the namespace spreads its
+/// partition-local KV keys. Call before a queue's partition count changes from `before` to the
+/// count in the command.
 pub(crate) fn on_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -36,11 +37,12 @@ pub(crate) fn on_partition_count<S: Store>(
     } else {
         row.key_partitions
     };
-    // Repeating a queue's current partition count with `remaps_keys` makes the local KV keys follow
-    // that count.
+    // Asking again for a queue's current partition count, with `remaps_keys`, makes the namespace
+    // spread its partition-local KV keys over that many partitions.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
-    // The local KV keys adopt a Kafka topic's new partition count only if no other queue uses them,
-    // because a Kafka client cannot confirm that those queues may lose access.
+    // The partition-local KV keys are spread over a Kafka topic's new partition count only if no
+    // other queue uses them, because a Kafka client cannot confirm that those queues may lose
+    // access.
     let follow = remaps_keys
         && before == keys_before
         && (!is_topic || is_sole_user || row.partitioned_queues == 1);
@@ -79,8 +81,9 @@ fn has_peer_with_workers<S: Store>(
     Ok(true)
 }
 
-/// Makes the namespace's local KV keys follow this queue's partition count, if only Kafka topics
-/// have determined it so far. Call after the queue gains a subscription for non-Kafka consumers.
+/// Spreads the namespace's partition-local KV keys over this queue's partition count, if only Kafka
+/// topics have determined that count so far. Call after the queue gains a subscription for
+/// non-Kafka consumers.
 pub(crate) fn on_worker_subscription<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -18,7 +18,8 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::{lookup, settings};
 
-/// Applies the relayed definition with this number in the partition `namespace`.
+/// Applies a queue definition (settings and subscriptions) that was relayed to the partition
+/// `namespace` under the relay number `number`.
 pub(crate) fn receive<S: Store>(
     tx: &mut Tx<'_, S>,
     space: u32,
@@ -34,8 +35,9 @@ pub(crate) fn receive<S: Store>(
         None => None,
     };
     match known {
-        // Accept a returned definition only if it answers the latest one that partition 0 sent.
-        // After a later change, the other partition answers again.
+        // After a data loss, other partitions send their newer queue definitions back to partition
+        // 0. Accept one only if it replies to the latest that partition 0 sent, since a later
+        // change triggers another reply.
         Some((id, row))
             if at == Some(0) && sent.answers == row.defined && sent.known > row.known =>
         {
@@ -66,8 +68,8 @@ pub(crate) fn receive<S: Store>(
             if sent.partitions > 0 && sent.known < row.defined && row.defined < sent.lost_below =>
         {
             let own = definitions::of(tx, id, &name)?;
-            // The queue keeps the lost definition's number until partition 0 has recovered that
-            // definition.
+            // Partition 0 has lost a newer definition of this queue. Keep that definition's relay
+            // number until partition 0 has recovered it.
             definitions::adopt(tx, namespace, apply_change(own, sent))?;
             let answer = Definition {
                 known: row.defined,
@@ -78,7 +80,8 @@ pub(crate) fn receive<S: Store>(
         }
         _ => {
             if let Some((id, _)) = known.filter(|(_, row)| row.defined == sent.known) {
-                // Partition 0 has the same definition, so its queue is this one under another id.
+                // Partition 0 has a queue with the same settings under another id. Treat it as this
+                // queue, and take over that id.
                 tx.queue(id)?
                     .partitioning
                     .iter_mut()
@@ -99,8 +102,9 @@ macro_rules! take_changed {
     )*};
 }
 
-/// Applies to a partition's own definition only the change that the user has just made in
-/// partition 0. A change that conflicts with the partition's newer settings is dropped.
+/// Merges the user's latest change in partition 0 (`sent`) into this partition's queue definition
+/// (`own`), which has settings that partition 0 has lost. A change that conflicts with those is
+/// dropped.
 fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     let Some(before) = sent.before.take() else {
         return Definition {
@@ -180,7 +184,8 @@ fn apply_sub_change(
     own
 }
 
-/// Returns `newer` plus the subscriptions that only `other` has, since those may hold messages too.
+/// Returns the queue definition `newer`, plus the subscriptions that only `other` has, since those
+/// may hold messages too.
 fn merge_subs(mut newer: Definition, other: &Definition) -> Definition {
     for sub in &other.subs {
         if newer.subs.len() < SUBSCRIPTIONS_MAX

@@ -1,4 +1,4 @@
-//! Moves messages and definitions between partitions.
+//! Relays messages and queue settings between partitions.
 
 pub(crate) mod cut;
 pub(crate) mod definitions;

@@ -20,8 +20,8 @@ use crate::tables::{QueueId, key};
 use crate::transit;
 use crate::tx::Tx;
 
-/// Returns a reply that rejects the relay command, if it may repeat parcels that were already
-/// delivered out of order.
+/// Rejects a relay command that may repeat batches which were already delivered out of order.
+/// Returns the reply in that case.
 pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply> {
     let is_outdated = marker.next < marker.overtaken_end
         && marker.overtaken.last() != Some(&command.overtaken)
@@ -32,8 +32,8 @@ pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply
     })
 }
 
-/// Delivers parcels ahead of earlier ones that are blocked, skipping those that the queue does not
-/// accept now.
+/// Delivers relayed workflow messages ahead of earlier ones that are blocked, skipping those that
+/// the queue does not accept now.
 pub(super) fn deliver_parcels<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -60,8 +60,8 @@ pub(super) fn deliver_parcels<S: Store>(
     Ok(Reply::Overtaken { next, numbers })
 }
 
-/// Tries to deliver one parcel out of order. Returns false if it must wait, for example because an
-/// earlier parcel may be the one that starts its run.
+/// Tries to deliver one relayed workflow message out of order. Returns false if it must wait, for
+/// example because an earlier message may be the one that starts its workflow run.
 fn try_deliver<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,

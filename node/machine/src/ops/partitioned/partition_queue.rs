@@ -1,5 +1,5 @@
-//! Partition 0 decides every change of a partitioned queue, and relays the new definition to the
-//! others.
+//! Creates and changes partitioned queues. Partition 0 decides every change, and relays the queue's
+//! new settings to the other partitions.
 
 use prost::Message as _;
 use quorate_terms::partitions::bind;
@@ -99,7 +99,8 @@ fn check_raise<S: Store>(
     before: u32,
     command: &PartitionQueue,
 ) -> Result<(), Stop> {
-    // Kafka consumers read a log by offset, so nothing could hold them back.
+    // Log queues are excluded: Kafka consumers read by offset, so new partitions cannot be made to
+    // wait for the earlier messages.
     let is_plain = before == 0 && tx.queue(id)?.log.is_none();
     let problem = if command.releases {
         format!("must be the current number, {before}, to release them")
@@ -144,7 +145,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     let name = name.to_owned();
     let mut start = start_of(&op)?;
     if tx.version >= JOINS && start.kind() == StartKind::Latest {
-        // Record the creation time, for a partition that gets the definition late.
+        // Record the subscription's creation time, so that a partition which learns of it late can
+        // start it there.
         start.at = tx.now_ms;
     }
     if let Some(own) = op.relayed_namespace() {
@@ -152,8 +154,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     }
     let reply = tx.atomically(|tx| {
         if !crate::ops::joins::withdraw_timers(tx, id, &name, &op)? {
-            // Return no error, because that would roll back the removal of the event timers, and
-            // the next attempt would start over.
+            // Some event timers remain to be removed. Return no error, because that would roll back
+            // those removed so far, and the next attempt would start over.
             return Ok(None);
         }
         let mut before = definitions::of(tx, id, &name)?;
@@ -196,7 +198,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     Ok(reply.ok_or(Refusal::Postponed)?)
 }
 
-/// Where a new subscription starts. Refuses operations whose outcome would depend on one partition.
+/// Returns the start of the subscription that `op` creates. Refuses operations on a partitioned
+/// queue whose outcome would depend on a single partition.
 fn start_of(op: &Op) -> Result<Start, Refusal> {
     match op {
         Op::CreateSub(one) if one.start.kind() == StartKind::Position => Err(unsupported(
@@ -272,7 +275,8 @@ fn unsupported(field: &'static str, what: &str) -> Refusal {
     }
 }
 
-/// Sends a queue's definition from partition 0 to the other partitions.
+/// Sends a queue's definition (settings and subscriptions) from partition 0 to the other
+/// partitions.
 pub(crate) fn send<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -294,7 +298,8 @@ pub(crate) fn send<S: Store>(
     definitions::set_definition_number(tx, id, &definition.name, number)
 }
 
-/// Puts a queue's definition in the outbox of the partition `source`, and returns its relay number.
+/// Puts a queue's definition (settings and subscriptions) in the outbox from the partition `source`
+/// to another, and returns its relay number.
 pub(crate) fn send_to<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

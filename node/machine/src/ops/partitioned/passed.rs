@@ -9,12 +9,13 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, QueueId, Table, key, row};
 use crate::tx::Tx;
 
-/// How many progress markers of outboxes are examined for removal whenever one is added. Examining
-/// more than one keeps their total small.
+/// Partition 0 keeps a deduplication marker for each outbox of messages whose source partition
+/// lacks their queue. Whenever one is added, this many are checked for removal, which keeps their
+/// total small.
 const EXAMINED: usize = 4;
 
-/// The next relay number expected from the command's outbox. This partition has received all lower
-/// ones.
+/// The next relay number that this partition expects from the outbox that sent `command`. It has
+/// received all lower ones.
 pub(crate) fn next_expected(
     rows: &impl Read,
     namespace: u32,
@@ -46,8 +47,9 @@ pub(crate) fn advance_marker<S: Store>(
     if command.floor > known {
         tx.rows.put(&all, row::of_u64(command.floor))?;
     }
-    // Remove the markers at or below the floor, the number below which the source has deleted all
-    // parcels. The floor still rejects duplicates, which a deposed leader may yet send.
+    // Remove the deduplication markers at or below the floor: the relay number below which the
+    // source partition has deleted all its batches. The floor itself still rejects duplicates,
+    // which a deposed leader may yet send.
     let mut from = place.next();
     for _ in 0..if before == 0 { EXAMINED } else { 0 } {
         let Some((found, value)) = tx.rows.first(&from, &all.end())? else {
@@ -62,8 +64,8 @@ pub(crate) fn advance_marker<S: Store>(
     Ok(())
 }
 
-/// Moves the markers that version 6 stored with a queue to rows that outlive it. Call before
-/// deleting the queue.
+/// Moves the markers that deduplicate relayed messages, which version 6 stored with their queue, to
+/// rows that outlive the queue. Call before deleting it.
 pub(crate) fn migrate_markers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -41,8 +41,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
                     onward: None,
                 });
             }
-            // Only a missing queue may skip parcels. A missing namespace may just mean that a node
-            // with an old catalogue sent them to the wrong shard.
+            // Relayed batches may be skipped only if their queue is missing. A missing namespace
+            // may just mean that a node with an outdated catalogue sent them to the wrong shard.
             Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_))) => {
                 let mut taken = 0;
                 if is_by_name {
@@ -91,8 +91,9 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .parcels
         .first()
         .is_some_and(|first| first.number < before.next);
-    // A relayed definition does not wait for the definition that this partition sends back. That
-    // answer triggers another definition, which would be stuck behind this relay.
+    // The relay of a queue definition must not wait for the definition that this partition sends
+    // back in reply. That reply triggers another definition, which would be stuck behind this
+    // relay.
     let sent = tx
         .sent
         .span
@@ -113,8 +114,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     })
 }
 
-/// Refuses parcels whose partition was chosen for another queue of this name, or by a queue
-/// definition that has not arrived yet.
+/// Refuses relayed batches whose partition was chosen for another queue of the same name, or under
+/// queue settings that have not reached this partition yet.
 fn check_definition<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -129,8 +130,8 @@ fn check_definition<S: Store>(
     {
         return Err(Refusal::UnknownQueue(command.queue.clone()).into());
     }
-    // Partition 0 is exempt: it lags behind another partition only after a data loss, and would
-    // never catch up.
+    // Partition 0 never waits for newer queue settings: it lags behind another partition only after
+    // a data loss, and would never catch up.
     let own = tx
         .queue(queue)?
         .partitioning
@@ -152,8 +153,8 @@ fn check_definition<S: Store>(
     Ok(())
 }
 
-/// Stores the messages from the number `expected` on, until one is refused or the entry is full.
-/// Returns the next number, and the refusal.
+/// Stores relayed messages from the relay number `expected` on, until one is refused or the Raft
+/// entry's work budget is spent. Returns the next relay number, and the refusal.
 fn store_parcels<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -187,9 +188,9 @@ fn store_parcels<S: Store>(
     Ok((next, blocked))
 }
 
-/// Answers a relay to a missing queue. Skips the parcels that the queue took before it was deleted,
-/// and the copies that an exchange routed to it, since the deletion would have removed those too.
-/// The other parcels wait until the queue exists.
+/// Answers a relay to a queue that does not exist. Skips the batches that the queue accepted before
+/// it was deleted, and those that an exchange routed to it, since the deletion would have removed
+/// them too. The others wait until the queue exists.
 fn reply_for_missing_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
     let Some(last) = command.parcels.iter().take_while(is_gone).last() else {
@@ -207,7 +208,7 @@ fn reply_for_missing_queue(command: &Relay, taken: u64, refusal: Refusal) -> Don
     })
 }
 
-/// Stores the messages of a parcel from the number `next` on, and advances `next`.
+/// Stores the messages of a relayed batch from the relay number `next` on, and advances `next`.
 pub(super) fn store_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -326,13 +327,13 @@ fn store_messages<S: Store>(
             .append(tx, queue, &adapter, &all)
             .map(drop);
     }
-    // The source partition has checked priorities if it could, so a queue without priorities still
-    // accepts the messages.
+    // It is too late to refuse a priority: the source partition has checked that if it could. So a
+    // queue without priorities still accepts the messages.
     if !tx.queue(queue)?.settings.priorities {
         messages.attributes &= !PRIORITISED;
     }
-    // The source partition has checked its own share of the quota, so workflow messages get an
-    // allowance here.
+    // The source partition has already checked its own share of the byte quota, so workflow
+    // messages may exceed the quota here.
     tx.quota_allowance = workflows::send::relayed_allowance(tx, queue, messages.address)?;
     let stored = match messages.address {
         Some(address) => workflows::send::publish(tx, queue, &command.queue, messages, address),

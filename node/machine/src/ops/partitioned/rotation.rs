@@ -21,8 +21,8 @@ pub(crate) fn avoid_partitions<S: Store>(tx: &mut Tx<'_, S>, command: AvoidParti
 }
 
 /// Chooses the next partition in round-robin order that is neither down nor stalled, and skips the
-/// local one if `is_own_full`. Falls back to the local partition, which can refuse the messages,
-/// whereas an outbox would hold them.
+/// local one if `is_own_full`. Falls back to the local partition, since that can refuse the
+/// messages, whereas relaying would leave them waiting.
 pub(crate) fn choose<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,

@@ -1,5 +1,5 @@
-//! Splits a publish among the partitions of its queue. Messages for other partitions go [in
-//! transit](transit).
+//! Splits a publish among the partitions of its queue. Messages for other partitions are [queued
+//! for relaying](transit).
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ use crate::{lookup, routes, shared};
 pub(crate) struct Split {
     /// For each message, whether it stays in this partition.
     stays: Vec<bool>,
-    /// The messages that stay.
+    /// The messages that stay in this partition.
     pub(crate) local: Parcel,
     foreign: Vec<(Transit, Parcel)>,
     /// The partition chosen round-robin for the messages without a key, id or partition, if any.
@@ -45,8 +45,8 @@ pub(crate) struct Homes {
     rotated: Option<u32>,
 }
 
-/// Chooses each message's partition. Returns `None` if all messages stay in this one. The entry
-/// must already have read the queue.
+/// Chooses each message's partition. Returns `None` if all messages stay in this one. The queue's
+/// row must already be cached in `tx`.
 pub(crate) fn choose_partitions<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
@@ -69,8 +69,8 @@ pub(crate) fn choose_partitions<S: Store>(
         each: Vec::with_capacity(messages.lengths.len()),
         rotated: None,
     };
-    // A relayed workflow start can no longer be refused for naming the wrong partition, so its key
-    // decides the partition.
+    // A message that starts a workflow run and was already accepted can no longer be refused for
+    // naming the wrong partition, so its key decides the partition.
     let key_wins = tx.placing == Placing::Passing
         && messages
             .address
@@ -109,8 +109,8 @@ pub(crate) fn choose_partitions<S: Store>(
     Ok((!all_stay || transit::is_passing(tx)).then_some(homes))
 }
 
-/// Splits a batch by partition, and checks that the outboxes have capacity for the messages that
-/// leave.
+/// Splits a batch by partition, and checks that the outboxes to other partitions have space for
+/// their messages.
 pub(crate) fn plan<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -144,7 +144,8 @@ pub(crate) fn plan<S: Store>(
         foreign: Vec::new(),
         rotated,
     };
-    // Outboxes hold uncompressed messages.
+    // Decompress the batch if any message leaves, since outboxes to other partitions hold
+    // uncompressed messages.
     let stays_whole = numbers.keys().eq(&staying);
     let bytes = &if stays_whole {
         messages.bytes.clone()
@@ -182,7 +183,8 @@ pub(crate) fn plan<S: Store>(
             ..Transit::default()
         };
         transit::check_capacity(tx, queue.namespace, &to, messages.address)?;
-        // Refuse a message that can never fit in the queue, because it would hold up its outbox.
+        // Refuse a message that can never fit in the queue, because it would block the messages
+        // that are relayed after it.
         let limit = tx.queue(queue)?.settings.max_bytes;
         let more = parcel.lengths.iter().max().map_or(0, |it| u64::from(*it));
         if limit != 0 && more > limit && tx.placing != Placing::Passing {
@@ -222,8 +224,8 @@ fn parcel_of(messages: Messages<'_>) -> Parcel {
 }
 
 impl Split {
-    /// Puts the messages for other partitions in transit. Returns the positions of all messages,
-    /// given those of the local ones.
+    /// Queues the messages that belong to other partitions for relaying. Returns the positions of
+    /// all messages, given those of the local ones.
     pub(crate) fn send<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
@@ -265,7 +267,7 @@ impl Split {
 /// A partition that relays messages to partition 0, because it lacks their queue or routes.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender<'a> {
-    /// The id of the namespace that stores the partition.
+    /// The internal id of the partition, which is stored as a namespace of its own.
     pub(crate) id: u32,
     /// The namespace's name, without the partition.
     pub(crate) namespace: &'a str,
@@ -290,8 +292,8 @@ pub(crate) fn relay_to_partition_zero<S: Store>(
     relay_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
 }
 
-/// Like [`relay_to_partition_zero`], for a parcel. Returns the id of the shared row that holds the
-/// parcel's messages.
+/// Relays an already built batch to partition 0, like [`relay_to_partition_zero`]. Returns the id
+/// of the reference-counted row that holds its messages.
 pub(crate) fn relay_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     from: Sender<'_>,
@@ -404,8 +406,8 @@ pub(crate) fn routed_to<S: Store>(
     names.iter().map(find).collect()
 }
 
-/// Refuses a transaction that combines KV keys with a lease whose queue partitions keys differently
-/// from the namespace's other queues.
+/// Refuses a transaction that uses partition-local KV keys together with a lease, if the lease's
+/// queue has a different partition count from the one that those keys are spread over.
 pub(crate) fn check_keys<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

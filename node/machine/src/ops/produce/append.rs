@@ -34,7 +34,8 @@ use crate::{ids, log, shared};
 pub(crate) struct Plan<'a> {
     queue: QueueId,
     messages: Messages<'a>,
-    /// For each message, its existing position if it is a duplicate. Empty if no message has an id.
+    /// For each message that duplicates an id, the position of the earlier message. Empty if no
+    /// message has an id.
     known: Vec<Option<u64>>,
     is_deferred: bool,
     /// Set if the batch is split among partitions. Only the local part is then appended here, and
@@ -42,8 +43,9 @@ pub(crate) struct Plan<'a> {
     split: Option<Box<Split>>,
 }
 
-/// Like [`plan`], but [defers](crate::ops::deferred) the batch if possible. Otherwise it writes the
-/// changes of earlier deferred commands first.
+/// Checks a batch like [`plan`], and [buffers](crate::ops::deferred) it if possible, to be written
+/// together with other publishes of the Raft entry. Otherwise it first writes what earlier commands
+/// have buffered.
 pub(crate) fn plan_or_defer<'a, S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -100,7 +102,8 @@ pub(crate) fn plan<'a, S: Store>(
     }
 }
 
-/// Finds a batch's duplicates and checks the capacity for the rest. Returns [`Plan::known`].
+/// Finds the messages of a batch whose ids the queue already has, and checks that there is space
+/// for the rest. Returns the duplicates' existing positions ([`Plan::known`]).
 fn admit<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -296,8 +299,8 @@ pub(crate) fn push(
     }
 }
 
-/// Writes a chunk at the end of the queue. Returns its first position and, with latest-per-key
-/// retention, the positions of the older messages that it supersedes.
+/// Writes a chunk (a stored batch) at the end of the queue. Returns its first position and, with
+/// latest-per-key retention, the positions of the older messages that it supersedes.
 pub(crate) fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -375,7 +378,8 @@ pub(crate) fn write<S: Store>(
     Ok((first_position, superseded))
 }
 
-/// Extracts the per-message metadata that the chunk row needs, if any.
+/// Extracts the per-message metadata, such as keys and due times, that is stored with a batch apart
+/// from the bodies, if there is any.
 fn extract_columns(
     messages: Messages<'_>,
     now_ms: u64,
@@ -390,8 +394,8 @@ fn extract_columns(
     let hashed = settings.retain.latest_per_key;
     let mut attributes = messages.attributes | if hashed { KEYED } else { 0 };
     if settings.workflow() {
-        // Ignore delays and TTLs, since a run must neither be reordered nor expire. Copied messages
-        // cannot be refused for having them.
+        // Ignore delays and TTLs, since a workflow run must neither be reordered nor expire.
+        // Messages copied from other queues may have them, and cannot be refused for that.
         attributes &= !(DELAYED | EXPIRES);
     }
     if attributes & (KEYED | DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) == 0 {

@@ -1,4 +1,4 @@
-//! Ends a producer session. Later ticks remove its receipts.
+//! Ends a producer session. Its stored receipts are garbage-collected later.
 
 use super::producer_session::{remove_producer, require_session};
 use crate::command::CloseProducer;

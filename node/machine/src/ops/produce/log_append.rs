@@ -190,15 +190,16 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
         && tx.namespace(id.namespace)?.appender_bytes >= APPENDERS_RESERVE_BYTES
         && let Err(refusal) = quotas::check_bytes(tx.namespace(id.namespace)?, APPENDER_BYTES)
     {
-        // A new producer would exceed the quota, so refuse to begin its transaction. It has none to
-        // commit or abort.
+        // Storing state for this new producer would exceed the quota, so refuse to begin its
+        // transaction. A commit or abort succeeds, since there is nothing to resolve.
         return if begins {
             Err(refusal.into())
         } else {
             Ok(Reply::Done)
         };
     }
-    // An earlier transaction is still open only if its coordinator has lost data.
+    // Commit only the transaction that the command names. An earlier one can still be open only if
+    // its coordinator has lost data.
     let commits = command.marker() == Marker::Commit && serial == row.serial;
     end_transaction(tx, id, &mut row, commits)?;
     raise_epoch(&mut row, command.epoch);

@@ -35,12 +35,12 @@ pub(crate) struct Messages<'a> {
     pub(crate) forwarded: bool,
     /// Whether the messages were accepted earlier, so that backpressure does not apply to them.
     pub(crate) is_copy: bool,
-    /// Set if the batch is a single message whose shared body is missing from `lengths` and
-    /// `bytes`.
+    /// Set if the batch is a single message whose large body is stored once for several queues.
+    /// `lengths` and `bytes` then exclude that body.
     pub(crate) link: Option<Link>,
     /// Set if the batch is a single message that concerns a workflow run.
     pub(crate) address: Option<&'a Address>,
-    /// Whether the messages are stored even if the queue has their ids.
+    /// Whether the messages are stored even if the queue already has messages with the same ids.
     pub(crate) allows_duplicates: bool,
 }
 
@@ -65,7 +65,7 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// The messages of `part`, with this batch's other fields.
+    /// The messages of `part`, which was split from this batch, with this batch's other fields.
     pub(crate) fn with_parcel<'p>(self, part: &'p Parcel) -> Messages<'p>
     where
         'a: 'p,
@@ -86,7 +86,8 @@ impl<'a> Messages<'a> {
         compression::is_compressed(self.bytes)
     }
 
-    /// The batch's uncompressed size, without a shared body. Limits and quotas count this.
+    /// The batch's uncompressed size, which limits and quotas count. It excludes a body that is
+    /// stored once for several queues.
     pub(crate) fn size(&self) -> u64 {
         compression::plain_bytes(self.bytes) as u64
     }
@@ -104,7 +105,7 @@ impl<'a> Messages<'a> {
         compression::slice(self.lengths, self.bytes, some)
     }
 
-    /// The messages' lengths, including a shared body.
+    /// The messages' lengths, including any body that is stored once for several queues.
     pub(crate) fn lengths_with_shared_body(&self) -> Cow<'a, [u32]> {
         match self.link {
             Some(link) => self
@@ -142,9 +143,9 @@ impl<'a> Messages<'a> {
         let is_chosen = tx.placing == Placing::Chosen;
         let is_relayed = matches!(tx.placing, Placing::Arrived | Placing::Passing);
         let row = tx.queue(queue)?;
-        // A queue with a schema refuses forwarded copies, because no leader validates them, so they
-        // wait at their source. A copy relayed from another partition is stored anyway, because it
-        // would hold up the messages behind it.
+        // A queue with a schema refuses forwarded copies such as dead letters, because no leader
+        // validates them, so they wait at their source. One relayed from another partition is
+        // stored anyway, because it would hold up the messages behind it.
         if self.forwarded && !is_relayed && row.settings.rule() != 0 {
             return Err(Refusal::Invalid {
                 field: "queue",
@@ -158,8 +159,8 @@ impl<'a> Messages<'a> {
                 self.check_partitions(count, is_chosen.then_some(own))?;
             }
         }
-        // A compacted log accepts a copy without a key. It is never compacted, but refusing it
-        // would block its outbox.
+        // A compacted log accepts a forwarded copy without a key. That copy is never compacted, but
+        // refusing it would block the copies behind it.
         let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
         let keys_only = row.settings.retain.latest_per_key || is_compacted;
         if keys_only && self.heads().any(|message| message.key.is_empty()) {
@@ -205,15 +206,15 @@ impl<'a> Messages<'a> {
         Refusal::unless_at_most("body", longest, VALUE_BYTES_MAX, "bytes in a run's input")
     }
 
-    /// Whether a message is so long that its body may be too large for a run's input.
+    /// Whether any message is so long that its body may exceed the limit on a workflow run's input.
     pub(crate) fn may_exceed_input_limit(&self) -> bool {
         let is_long = |length: &u32| *length as usize > VALUE_BYTES_MAX;
         self.lengths_with_shared_body().iter().any(is_long)
     }
 
-    /// Returns the lengths, bytes and attributes of the messages at these ascending indexes. They
-    /// are copied, because a chunk must be contiguous. `plain` and `offsets` come from the methods
-    /// of those names.
+    /// Copies the messages at the ascending indexes `numbers` into one contiguous batch, and
+    /// returns its lengths, bytes and attributes. `plain` is this batch uncompressed, and `offsets`
+    /// says where each message begins in it.
     pub(crate) fn select(
         &self,
         plain: &Bytes,
@@ -233,7 +234,7 @@ impl<'a> Messages<'a> {
         (lengths, bytes.freeze(), found)
     }
 
-    /// Where each message begins.
+    /// The byte offset at which each message begins in the uncompressed batch.
     pub(crate) fn offsets(&self) -> Vec<usize> {
         let next = |at: &mut usize, length: &u32| {
             let begin = *at;
@@ -243,8 +244,8 @@ impl<'a> Messages<'a> {
         self.lengths.iter().scan(0, next).collect()
     }
 
-    /// Decodes each message, without its body and content type if the batch is compressed. An
-    /// undecodable message, which admission rules out, comes out empty.
+    /// Decodes each message. If the batch is compressed, bodies and content types are left out. An
+    /// undecodable message comes out empty, but the leader never admits one.
     pub(crate) fn heads(&self) -> impl Iterator<Item = Message> {
         self.encoded_heads()
             .map(|head| Message::decode(head.fields).unwrap_or_default())

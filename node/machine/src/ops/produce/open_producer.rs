@@ -59,7 +59,7 @@ pub(crate) fn open_producer<S: Store>(tx: &mut Tx<'_, S>, command: &OpenProducer
     Ok(Reply::ProducerOpened(opened))
 }
 
-/// Validates how long an idle session is kept; 0 selects the default.
+/// Validates how long an idle producer session is kept. 0 means the default.
 pub(crate) fn ttl_ms(given: u64) -> Result<u64, Refusal> {
     in_range(
         "ttl_ms",
@@ -74,7 +74,7 @@ fn missing_producer(id: u64) -> StoreError {
     StoreError(format!("producer {id} has a name but no record"))
 }
 
-/// Adds a session that was never opened.
+/// Creates a new producer session.
 fn add_session<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -10,7 +10,8 @@ use crate::tables::key;
 use crate::tables::row::Producer;
 use crate::tx::Tx;
 
-/// Like [`require_session`], but also refuses a session of another namespace.
+/// Looks up a producer session and checks its epoch, like [`require_session`]. Also refuses a
+/// session of another namespace.
 pub(crate) fn require_session_in<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     namespace: u32,
@@ -27,7 +28,7 @@ pub(crate) fn require_session_in<'t, S: Store>(
     require_session(tx, producer, epoch)
 }
 
-/// Looks up a session, and refuses a command from another epoch.
+/// Looks up a producer session, and refuses a command from another epoch.
 pub(crate) fn require_session<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     producer: u64,
@@ -47,7 +48,8 @@ pub(crate) fn require_session<'t, S: Store>(
     Ok(row)
 }
 
-/// Removes a session. Its id is never reused, so its receipts can be left to garbage collection.
+/// Removes a producer session. Its id is never reused, so its receipts can be left to garbage
+/// collection.
 pub(crate) fn remove_producer<S: Store>(tx: &mut Tx<'_, S>, id: u64) -> Result<(), StoreError> {
     let Some(row) = tx.find_producer(id)?.take() else {
         return Ok(());

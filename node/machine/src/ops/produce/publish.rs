@@ -155,8 +155,8 @@ fn check_session<S: Store>(
     Ok(known)
 }
 
-/// Reads the session's receipts for the first `known` messages of the batch. Returns their
-/// positions, and the relay numbers of any that were relayed.
+/// Reads the stored receipts of the first `known` messages of a resent batch. Returns their
+/// positions, and the relay numbers of any that went to other partitions.
 fn read_receipts<S: Store>(
     tx: &Tx<'_, S>,
     id: QueueId,
@@ -211,8 +211,8 @@ fn missing_receipt(seq: u64) -> StoreError {
     StoreError(format!("the receipt of sequence number {seq} is missing"))
 }
 
-/// Stores the positions of published messages. Consecutive messages at consecutive positions share
-/// a row.
+/// Stores the positions of published messages as receipts, to answer a resend. Consecutive messages
+/// at consecutive positions share a row.
 fn store_receipts<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,

@@ -128,7 +128,8 @@ pub(crate) fn add_sub<S: Store>(
     Ok(id)
 }
 
-/// Starts a new subscription's scan of the stored messages. Ticks finish it.
+/// Starts scanning the queue's existing messages into a new subscription's backlog. Later ticks
+/// finish the scan.
 pub(crate) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     if tx.sub(id)?.unseen_from == 0 {
         return Ok(());

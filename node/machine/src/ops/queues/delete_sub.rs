@@ -26,8 +26,8 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
     Ok(Reply::Done)
 }
 
-/// Removes a subscription. If it was the last one of an ordinary queue, the caller has to add
-/// another.
+/// Removes a subscription. If it was the last one of a queue that is not a log, the caller has to
+/// add another.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) -> Result<(), Stop> {
     let queue = id.queue;
     tx.rows.delete(&key::sub_name(queue, name))?;
@@ -46,8 +46,8 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) ->
     Ok(super::lifetime::update_lifetime(tx, queue, false)?)
 }
 
-/// Retires a subscription's internal id. Ticks delete its rows, and the chunks that no other
-/// subscription needs.
+/// Marks a subscription's internal id as garbage. Later ticks delete its delivery state, and the
+/// messages that no other subscription needs.
 pub(crate) fn retire_id<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     tx.queue(id.queue)?.remove_sub(id.sub);
     *tx.find_sub(id)? = None;
@@ -59,11 +59,12 @@ pub(crate) fn retire_id<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), S
     schedule_chunk_sweep(tx, id.queue)
 }
 
-/// Schedules a sweep for the queue's unneeded chunks.
+/// Schedules the garbage collection of the queue's message batches (chunks) that no subscription
+/// needs.
 pub(crate) fn schedule_chunk_sweep<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
 ) -> Result<(), StoreError> {
-    // This restarts a sweep that is already in progress.
+    // If a garbage collection of this queue is already in progress, this restarts it.
     tx.rows.put(&key::garbage_chunks(queue), Bytes::new())
 }

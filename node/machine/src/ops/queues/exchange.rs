@@ -23,8 +23,8 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
     if command.replace {
         update_exchange(tx, namespace, command)?;
     } else if let Some(mut row) = exchanges::find(&tx.rows, namespace, &command.name)? {
-        // Declaring the same alternate exchange again makes the caller one of the users on whose
-        // behalf messages go to it.
+        // Declaring the same alternate exchange again adds the caller to its owners: the users
+        // whose permissions allow messages to be routed there.
         let is_same = !row.exchange.alternate.is_empty()
             && row.exchange.alternate == command.exchange.alternate;
         if tx.version >= OUTBOXES && is_same && row.owner.is_some() {
@@ -199,8 +199,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             .iter()
             .try_for_each(|(prefix, count)| counts::increment(tx, prefix, *count))?;
     }
-    // Repeating a binding adds the caller to its owners, so that an application can change its
-    // user. Before version 6, it replaces the owner.
+    // Repeating a binding adds the caller to its owners, whose permissions keep it working, so that
+    // an application can switch to another user. Before version 6, it replaces the owner.
     let owner = owner::with_earlier_owners(
         tx,
         &command.namespace,
@@ -250,8 +250,8 @@ fn charge_topology_bytes<S: Store>(
     }
     let bytes = TOPOLOGY_OVERHEAD_BYTES + encoded as u64;
     let counts = tx.namespace(namespace)?;
-    // Count only topology bytes: messages that wait for this binding may fill the quota, and must
-    // not prevent its creation.
+    // Count only the bytes of exchanges and bindings. Messages that wait for this binding may fill
+    // the quota, and must not prevent its creation.
     quotas::check(
         "bytes",
         counts.topology_bytes + bytes,

@@ -28,7 +28,8 @@ const SUB_TABLES: [Table; 10] = [
     Table::Failures,
 ];
 
-/// The additional tables of a subscription with options. Token buckets expire by themselves.
+/// The additional tables in which a subscription with options leaves rows. The token buckets of its
+/// rate limit are not listed, since they expire by themselves.
 const OPTION_TABLES: [Table; 5] = [
     Table::SubOptions,
     Table::Tenant,
@@ -37,8 +38,8 @@ const OPTION_TABLES: [Table; 5] = [
     Table::Status,
 ];
 
-/// The tables in which a deleted queue leaves rows, in the order of their keys. Bodies go with
-/// their chunks.
+/// The tables in which a deleted queue leaves rows, in key order. Message bodies are not listed,
+/// since they are deleted with their chunks (stored batches).
 fn queue_tables() -> impl Iterator<Item = Table> {
     [Table::Chunk]
         .into_iter()
@@ -105,8 +106,8 @@ pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Deletes the data that a row of the garbage table refers to, from the key `at` on. Returns true
-/// if nothing is left.
+/// Performs one pending garbage collection task: deletes the data that `row` refers to, from the
+/// key `at` on. Returns true if nothing is left.
 fn sweep_one<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
@@ -156,8 +157,8 @@ fn sweep_one<S: Store>(
         }
     };
     for range in ranges {
-        // Entries before version 6 did not read these tables, so checking that one is empty must
-        // not be charged to the work budget.
+        // Raft entries before version 6 did not read these tables, and their cost must not change.
+        // So the check that one is empty is not charged to the work budget.
         if range[0] >= Table::SubOptions as u8
             && tx
                 .rows
@@ -223,8 +224,8 @@ fn sweep_range<S: Store>(
     Ok(true)
 }
 
-/// Removes the timer of a run (a range of messages). A prefix scan misses it, because its key does
-/// not start with the queue. The row is already gone if the timer has fired.
+/// Removes the timer of a range of messages. Deleting the queue's keys by prefix misses it, because
+/// its key does not start with the queue. It is already gone if it has fired.
 fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     for index in runs::index_keys(sub, run, false).into_iter().flatten() {
         if index[0] == Table::Deadline as u8 {
@@ -234,7 +235,8 @@ fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(
     Ok(())
 }
 
-/// Immediately deletes the unneeded chunks that a later tick would sweep.
+/// Deletes a queue's unneeded chunks (stored batches) now, instead of leaving them to a later
+/// garbage collection.
 pub(crate) fn sweep_unneeded<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
     let until = tx.row_limit(RETAIN_ROWS_MIN);
     if tx.rows.get(&key::garbage_chunks(id))?.is_some() {
@@ -251,7 +253,7 @@ pub(crate) fn sweep_unneeded<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Resul
     Ok(())
 }
 
-/// Deletes a chunk if it is still there and nobody needs it.
+/// Deletes a chunk (a stored batch) if it still exists and is no longer needed.
 fn sweep_chunk<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Result<(), StoreError> {
     if tx.find_queue(queue)?.is_none() {
         return Ok(()); // the queue's own sweep deletes everything
@@ -262,7 +264,8 @@ fn sweep_chunk<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Resu
     Ok(())
 }
 
-/// Deletes the chunks that nobody needs any more, from `at` on. True if nothing is left.
+/// Deletes a queue's chunks (stored batches) that are no longer needed, from the key `at` on.
+/// Returns true if nothing is left.
 fn sweep_chunks<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -64,8 +64,8 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
     Ok(Reply::Done)
 }
 
-/// Handles the declaration of an existing queue. Naming the same dead-letter exchange again makes
-/// the caller one of its owners.
+/// Handles the declaration of a queue that already exists. Naming the same dead-letter exchange
+/// again adds the caller to the users on whose behalf dead letters are published.
 fn redeclare<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -104,8 +104,8 @@ fn redeclare<S: Store>(
     Ok(tx.put_message(&key::options(id), &row)?)
 }
 
-/// Stores a queue's options, and copies those that the queue and subscription rows need into these
-/// rows. Returns the `default` subscription, unless it was deleted.
+/// Stores a queue's options, and copies some of them into the rows of the queue and its `default`
+/// subscription. Returns that subscription, unless it was deleted.
 fn store_options<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -134,15 +134,16 @@ pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) ->
     Ok(Reply::Done)
 }
 
-/// Deletes an unused auto-delete queue, or updates the queue's expiry. Call after the queue was
-/// renewed or its consumers changed. `had_consumer` is set if the session that changed was not
-/// passive before.
+/// Deletes an unused auto-delete queue, or updates when the queue expires. Call after the queue was
+/// renewed or its consumers changed. `had_consumer` is set if the consumer that changed was keeping
+/// the queue in use.
 pub(crate) fn update_lifetime<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     had_consumer: bool,
 ) -> Result<(), StoreError> {
-    // Entries of older versions must not read more rows than older builds did.
+    // Replicas must agree on a Raft entry's cost, so one of an older version must not read more
+    // rows than older builds did.
     if tx.version < crate::versions::EXCHANGES {
         return Ok(());
     }
@@ -164,7 +165,7 @@ pub(crate) fn update_lifetime<S: Store>(
 }
 
 /// Deletes an unused queue. Since no user asked for the deletion, it is postponed until the queue's
-/// pending copies are delivered.
+/// pending dead letters and other copies are delivered.
 fn delete_unused<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

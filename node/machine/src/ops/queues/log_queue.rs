@@ -135,15 +135,16 @@ pub(crate) fn configure<S: Store>(
         .compaction = settings.compaction;
     let before = std::mem::replace(&mut queue.settings.retain, settings.retain());
     log::size::configure(tx, id)?;
-    // Since version 7, the other settings also affect which bytes count towards retention.
+    // Since version 7, settings other than the retention limits also affect which bytes count
+    // towards those limits.
     if before != settings.retain() || tx.version >= JOINS {
         sweep::apply_settings(tx, id)?;
     }
     compact::schedule(tx, id, tx.now_ms)
 }
 
-/// Makes the offsets of a repaired partition skip ahead as its positions do, because consumer
-/// groups still hold the old offsets.
+/// After a data loss, makes a log partition's offsets skip ahead as its positions do, because
+/// consumer groups may still hold the lost offsets.
 pub(crate) fn skip_lost_offsets<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -91,9 +91,9 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     Ok(Reply::Done)
 }
 
-/// Returns a subscription's ranges of leased messages, which a purge keeps. Subtracts their cost
-/// from `left`, and refuses the purge if that runs out. All these leases must move to the new
-/// subscription id in this entry, because their holders may settle them at any time.
+/// Returns a subscription's ranges of leased messages, which a purge keeps. They must all be
+/// carried over in this Raft entry, because their holders may settle them at any time. So their
+/// cost is subtracted from the budget `left`, and the purge is refused if that runs out.
 fn leased_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Vec<Run>, Stop> {
     let sub = *tx.sub(id)?;
     let mut found = Vec::new();
@@ -144,7 +144,8 @@ fn purge_sub<S: Store>(
     following::start_migration(tx, new)
 }
 
-/// Moves a lease and its holder from a subscription's old internal id to its new one.
+/// Moves a lease and its consumer to the new internal id that a subscription gets when it is
+/// purged.
 fn migrate_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,
@@ -181,7 +182,7 @@ fn migrate_lease<S: Store>(
 }
 
 /// Gives a subscription a new internal id, with empty delivery state from the position `start`. It
-/// keeps its permanent id (the seat) and its token counter.
+/// keeps its permanent id and its lease token counter.
 fn assign_new_sub_id<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

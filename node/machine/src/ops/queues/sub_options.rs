@@ -1,4 +1,5 @@
-//! Sets a subscription's limits, and how long it keeps statuses.
+//! Sets a subscription's rate and concurrency limits, and how long it keeps the status of finished
+//! messages.
 
 use super::update_sub::find;
 use crate::command::{SetSubOptions, SubOptions};

@@ -18,30 +18,33 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::{quotas, shared};
 
-/// A batch that an exchange has routed. A caller that stores it or its bodies in shared rows must
-/// call [`Copies::release`] at the end.
+/// A batch that an exchange has routed, to be copied to each target queue. If it stores messages or
+/// bodies in reference-counted rows, the caller must call [`Copies::release`] at the end.
 #[derive(Default)]
 pub(crate) struct Copies {
     namespace: u32,
     all: Vec<RoutedMessage>,
-    /// The batch's bytes in the log entry, if the messages come straight from an entry.
+    /// The batch's bytes as a slice of the Raft entry, if the messages come straight from one.
     batch: Bytes,
-    /// The message lengths, while `batch` is compressed. `all` then has the messages without
-    /// bodies.
+    /// The messages' lengths, as long as `batch` is compressed. The decoded messages in `all` then
+    /// lack their bodies.
     compressed: Option<Vec<u32>>,
     producer: u64,
     is_dead_letter: bool,
-    /// Whether an earlier command already accepted the messages.
+    /// Whether an earlier command already accepted the messages, so that backpressure does not
+    /// apply to them.
     is_copy: bool,
-    /// The id of the shared row that holds the messages for later entries, or 0 if there is none.
+    /// The id of the row that stores the messages until later Raft entries finish the fan-out. 0
+    /// means that they are not stored.
     pub(crate) staged: u64,
 }
 
 struct RoutedMessage {
-    /// The message, without its body if the body is shared.
+    /// The message, without its body if that is stored once for all target queues.
     decoded: Message,
     stored: StagedMessage,
-    /// The message's offset in the batch; `None` if it was modified.
+    /// The message's byte offset in the published batch. `None` if routing has modified the
+    /// message.
     offset: Option<usize>,
 }
 
@@ -115,7 +118,7 @@ impl Copies {
         Ok(())
     }
 
-    /// Wraps one dead letter. `queues` is the number of queues that receive it.
+    /// Makes a batch of one dead letter. `queues` is the number of queues that receive it.
     pub(crate) fn of_dead_letter<S: Store>(
         tx: &mut Tx<'_, S>,
         namespace: u32,
@@ -133,7 +136,8 @@ impl Copies {
         })
     }
 
-    /// Reads the messages that an unfinished fan-out has stored for the pending copies in `of`.
+    /// Reads the messages that an unfinished fan-out has stored, to make the pending copies that
+    /// `of` describes.
     pub(crate) fn load(rows: &impl Read, of: &Unsent) -> Result<Self, StoreError> {
         let staged: Staged = row::decode(b"staged", shared::read(rows, of.namespace, of.staged)?)?;
         let one = |stored: StagedMessage| RoutedMessage {
@@ -160,8 +164,8 @@ impl Copies {
         self.all.iter().map(|one| &one.decoded)
     }
 
-    /// Prepares a message for delivery to `queues` queues: shares a large body, and applies the
-    /// exchange's delay.
+    /// Prepares a message for delivery to `queues` queues: stores a large body once for all of
+    /// them, and applies the exchange's delay.
     pub(crate) fn prepare<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -175,8 +179,8 @@ impl Copies {
             self.decompress(tx)?;
         }
         let message = &mut self.all[number].decoded;
-        // If the body exceeds the quota, it is not shared, and each queue refuses the whole
-        // message.
+        // If the body exceeds the quota, leave it in the message instead of storing it separately.
+        // Each queue then refuses the whole message.
         let fits = queues > 1
             && quotas::check_bytes(tx.namespace(self.namespace)?, message.body.len() as u64)
                 .is_ok();
@@ -192,8 +196,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Whether the messages with the indexes `some` can be appended in one call. A message with a
-    /// shared body needs a chunk of its own.
+    /// Whether the messages with the indexes `some` can be stored as one batch. A message whose
+    /// body is shared with other queues must be stored alone.
     pub(crate) fn can_share_chunk(&self, some: &[u32]) -> bool {
         some.len() == 1
             || some
@@ -201,7 +205,7 @@ impl Copies {
                 .all(|at| self.all[*at as usize].stored.link.is_none())
     }
 
-    /// Appends the messages with these ascending indexes, all or none.
+    /// Appends the messages with these ascending indexes to a queue, all or none.
     pub(crate) fn append<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -224,8 +228,8 @@ impl Copies {
                 .zip(&adapted)
                 .all(|(one, adapted)| one.offset.is_some() && adapted.is_none());
         let (lengths, bytes) = match (&self.compressed, first.offset.filter(|_| is_slice)) {
-            // Prefer a slice of the entry: it is stored once, in the log, however many queues get
-            // it.
+            // Prefer a slice of the Raft entry: its bytes are stored once, in the log, however many
+            // queues get them.
             (Some(lengths), _) => (lengths.clone(), self.batch.clone()),
             (None, Some(from)) => {
                 let lengths: Vec<u32> = each().map(|one| one.stored.encoded.len() as u32).collect();
@@ -273,7 +277,8 @@ impl Copies {
             .map_or_else(plain, |lengths| lengths[number as usize])
     }
 
-    /// Roughly how many bytes storing the messages for later entries adds to the namespace's usage.
+    /// Roughly how many bytes it adds to the namespace's usage to store the messages until later
+    /// Raft entries finish the fan-out.
     pub(crate) fn unshared_bytes(&self) -> u64 {
         let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
         self.compressed
@@ -281,8 +286,8 @@ impl Copies {
             .map_or_else(plain, crate::compression::total) as u64
     }
 
-    /// Stores the messages in a shared row for later entries, unless already stored. Returns its
-    /// id.
+    /// Stores the messages in a reference-counted row, so that later Raft entries can finish the
+    /// fan-out. Does nothing if they are already stored. Returns the row's id.
     pub(crate) fn stage<S: Store>(&mut self, tx: &mut Tx<'_, S>) -> Result<u64, StoreError> {
         if self.staged == 0 {
             self.decompress(tx)?;
@@ -299,8 +304,8 @@ impl Copies {
         Ok(self.staged)
     }
 
-    /// Drops this batch's references to its shared rows, so that only queues and pending copies
-    /// keep them alive.
+    /// Drops this batch's references to its reference-counted rows, so that only the target queues
+    /// and the pending copies keep those rows alive.
     pub(crate) fn release<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let staged = Some(self.staged).filter(|id| *id != 0);
         self.shared_body_ids()
@@ -315,7 +320,8 @@ impl Copies {
     }
 }
 
-/// Moves a message's body into a shared row, if the body is large and goes to several queues.
+/// Moves a message's body into a reference-counted row, so that it is stored only once, if it is
+/// large and goes to several queues.
 fn share_body<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

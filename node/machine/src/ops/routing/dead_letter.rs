@@ -24,8 +24,9 @@ use crate::versions::OUTBOXES;
 
 const CYCLE: Sent = Sent::Dropped("it came from there");
 
-/// Routes one dead letter and stores its copies. `permits` checks whether the owners may publish to
-/// a queue or exchange. `has_waited` is set if the message has been pending for lack of a route.
+/// Routes one dead letter through its exchange, and stores a copy in each target queue. `permits`
+/// checks whether the users who set up the dead-lettering may publish to a queue or exchange.
+/// `has_waited` is set if an earlier attempt found no route.
 pub(crate) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -130,9 +131,9 @@ fn unvisited_targets(queues: impl IntoIterator<Item = String>, visited: &[String
         .collect()
 }
 
-/// Whether dead letters of other classes (other routing keys or headers) might be routable although
-/// this one is blocked for the reason `why`. An exchange without bindings or an alternate blocks
-/// all classes, so the dead letters stay in one outbox and keep their order.
+/// Whether dead letters with other routing keys or headers might be routable although this one is
+/// blocked for the reason `why`. An exchange without bindings or an alternate blocks them all, so
+/// they stay in one outbox and keep their order.
 fn may_route_other_classes<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -148,7 +149,8 @@ fn may_route_other_classes<S: Store>(
         || tx.rows.first(&bindings, &bindings.end())?.is_some())
 }
 
-/// Stores the copies for the first target queues, and leaves the rest to later entries.
+/// Stores a dead letter in its first few target queues, and leaves the other queues to later Raft
+/// entries.
 fn start_fan_out<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -175,8 +177,8 @@ fn start_fan_out<S: Store>(
     Ok(result)
 }
 
-/// Stores a dead letter in each target queue, and drops the copies that cannot be stored. For
-/// entries before version 6, which have no outboxes.
+/// Stores a dead letter in each target queue, and drops the copies that cannot be stored. For Raft
+/// entries before version 6, which cannot keep copies for a retry.
 fn store_or_drop<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -241,7 +243,8 @@ fn build_dead_letter<S: Store>(
     // Ignore the death history if a client has republished the message.
     let earlier = message.values(DEATH_HEADER).filter(|_| of.were_forwarded);
     let mut deaths: Vec<Death<'_>> = earlier.filter_map(|value| Death::parse(value)).collect();
-    // Forward rules ignore the death history, so one may have sent the message back to this queue.
+    // Forward rules do not check the dead-letter history, so one may have sent the message back to
+    // this queue.
     let parked = ForwardOn::Parked.as_word();
     let is_rejected = reason == parked || message.values("forwarded-on").any(|on| on == parked);
     if !is_rejected && queues_since_rejection(&deaths).any(|visited| visited == queue) {
@@ -270,7 +273,8 @@ fn build_dead_letter<S: Store>(
         },
     );
     let visited: Vec<String> = queues_since_rejection(&deaths).map(str::to_owned).collect();
-    // Cap the death history. Deaths before the last rejection are not needed to detect a cycle.
+    // Cap the dead-letter history. Records before the last rejection by a consumer are not needed
+    // to detect a cycle.
     if tx.version >= OUTBOXES && visited.len() <= DEATH_RECORDS_MAX {
         deaths.truncate(DEATH_RECORDS_MAX);
     }
@@ -278,8 +282,8 @@ fn build_dead_letter<S: Store>(
         return Err("it came through too many queues");
     }
     let mut copy = copy_with_death_headers(message, to, routing_key, &deaths);
-    // Truncate long routing keys. Exchanges refuse them, so the copy would block its outbox
-    // whatever the bindings are.
+    // Truncate long routing keys. Exchanges refuse them, so this dead letter would block those
+    // behind it, whatever the bindings are.
     for header in copy
         .headers
         .iter_mut()

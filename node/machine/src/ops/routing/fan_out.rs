@@ -20,11 +20,12 @@ use crate::tables::row::{self, Class, Outbox, Target, Unsent};
 use crate::tables::{Blocked, QueueId, key};
 use crate::tx::Tx;
 
-/// The maximum target queues in one row of a fan-out's outbox. Each entry that makes progress on
-/// the row rewrites it.
+/// The maximum target queues listed in one row of an unfinished fan-out. It is small because each
+/// Raft entry that serves some of them rewrites the row.
 const TARGETS_PER_ROW: usize = 64;
 
-/// A template that identifies the fan-out outbox for a namespace's publishes.
+/// Identifies the outbox that holds a namespace's unfinished fan-outs of publishes. The result is a
+/// template without messages or targets.
 pub(crate) fn publish_template(namespace: u32) -> Unsent {
     Unsent {
         namespace,
@@ -33,8 +34,8 @@ pub(crate) fn publish_template(namespace: u32) -> Unsent {
     }
 }
 
-/// A template for the fan-out of the message at index `number` in `of`. It has the same source, but
-/// no targets yet.
+/// Starts a pending fan-out for the message at index `number` in `of`. The result has the same
+/// source, but no target queues yet.
 pub(crate) fn template_for(of: &Unsent, number: usize) -> Unsent {
     let Unsent {
         namespace,
@@ -61,8 +62,8 @@ pub(crate) fn template_for(of: &Unsent, number: usize) -> Unsent {
     }
 }
 
-/// Returns how many routed copies in a namespace wait for their first delivery attempt, and the id
-/// of the oldest unfinished fan-out.
+/// Returns how many copies of routed messages in a namespace wait for later Raft entries to store
+/// them, and the id of the oldest unfinished fan-out.
 pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
     let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&publish_template(namespace)))? else {
         return Ok(None);
@@ -77,7 +78,8 @@ pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u
     )))
 }
 
-/// Adds `targets` to the outbox, so that later entries store their copies.
+/// Adds `targets` to the outbox of unfinished fan-outs, so that later Raft entries store the
+/// messages in those queues.
 pub(crate) fn defer<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -113,8 +115,8 @@ pub(crate) fn resume<S: Store>(
         match DeadRoutes::of(tx, of.namespace, copy) {
             Ok(routes) if routes.working.iter().any(|(queue, _)| *queue == of.only) => {}
             Ok(routes) if routes.stopped.contains(&of.only) => {
-                // Set this copy aside, because dead letters with other routing keys may reach the
-                // same queue through working bindings.
+                // Move this blocked dead letter to a separate outbox, because those with other
+                // routing keys may still reach the queue through working bindings.
                 return Ok(match of.class {
                     None => {
                         Sent::Aside(Blocked::NotPermitted, classes::class_by_routing_keys(copy))
@@ -131,8 +133,8 @@ pub(crate) fn resume<S: Store>(
             Err(Stop::Store(error)) => return Err(error),
         }
     }
-    // Look up the target by id for a publish, because a recreated queue has no bindings. Dead
-    // letters go by name, so a recreated queue does get them.
+    // For a publish, look up the target queue by id, because a recreated queue has no bindings and
+    // must not get the message. Dead letters go by name, so it does get those.
     let id = match of.is_published() {
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
         false => find_queue(&tx.rows, of.namespace, &of.only)?,
@@ -142,7 +144,8 @@ pub(crate) fn resume<S: Store>(
     })
 }
 
-/// Stores a queue's copies. Those that the queue cannot accept move to an outbox for that queue.
+/// Stores routed messages in one target queue. Those that it cannot accept move to an outbox for
+/// that queue, to be retried.
 pub(crate) fn store_or_move_to_outbox<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -205,8 +208,8 @@ pub(crate) fn store_or_move_to_outbox<S: Store>(
     }
 }
 
-/// The routing class, if any, whose outbox holds earlier dead letters with the same routing keys
-/// that wait for a binding's owner to regain permission.
+/// Finds earlier dead letters with the same routing keys that wait for a binding's owner to regain
+/// permission. Returns the class (group of routing keys) of their outbox, if any.
 fn waiting_class<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &Copies,
@@ -229,7 +232,7 @@ fn store_copies<S: Store>(
     id: QueueId,
     numbers: &[u32],
 ) -> Result<Sent, StoreError> {
-    // Blocking here passes the queue's backpressure on to the publishers of the exchange.
+    // Block the fan-out, so that the queue's backpressure reaches the publishers of the exchange.
     if of.is_published() && outbox::is_full(tx.queue(id)?) {
         return Ok(Sent::Blocked(Blocked::Full));
     }

@@ -26,22 +26,23 @@ use crate::versions::OUTBOXES;
 use crate::work::{Kind, Step};
 use crate::{outbox, shared};
 
-/// The result of one attempt to copy a message.
+/// The result of one attempt to copy a message to a dead-letter queue or another target.
 pub(crate) enum Sent {
     Stored,
-    /// The copies were handed to the outboxes of their queues.
+    /// The copies are not stored yet, but were moved to the outboxes for their target queues, to be
+    /// retried there.
     HandedOn,
     /// The copy is blocked for now, and may succeed later.
     Blocked(Blocked),
-    /// The copy must wait in the separate outbox for its routing class, which an earlier copy may
-    /// have created.
+    /// The copy is blocked, and must wait in a separate outbox for copies with the same routing
+    /// keys and headers (its class). That outbox may already exist.
     Aside(Blocked, Class),
     /// The copy is dropped for this reason.
     Dropped(&'static str),
 }
 
-/// Retries the due outboxes, then publishes the dead letters and forwarded copies that this entry
-/// and earlier ones have triggered. Always handles at least one message.
+/// Retries the blocked copies that are due, then publishes the dead letters and forwarded copies
+/// that this Raft entry and earlier ones have triggered. Always handles at least one message.
 pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut copier = Copier::default();
     collect_unsent(tx, &mut copier.fresh);
@@ -88,7 +89,8 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
                 postponed = (count - sent) as u64;
                 outbox::push(tx, next.skip_first(sent), Blocked::Unspecified)?;
             }
-            // The row is keyed by the number of its first message.
+            // The row's key is the sequence number of its first waiting message, so the rest moves
+            // to a new key.
             Some((number, _)) => {
                 tx.put_message(&key::unsent(number + sent as u64), &next.skip_first(sent))?
             }
@@ -103,15 +105,15 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     delete_kept_bodies(tx, until)
 }
 
-/// Moves the messages that await forwarding to `fresh`, sorted so that their order does not depend
-/// on how they were triggered.
+/// Moves the messages that await forwarding from `tx` to `fresh`. They are sorted, so that their
+/// order does not depend on the order in which commands gave up on them.
 fn collect_unsent<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
     let mut noted = std::mem::take(&mut tx.unsent);
     noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
     fresh.extend(noted);
 }
 
-/// The oldest stored row of messages that await forwarding, with its number.
+/// The oldest stored group of messages that await forwarding, with its sequence number.
 fn oldest_unsent_row(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
     let all = key::all_unsent();
     let found = rows.first(&all, &all.end())?;
@@ -120,8 +122,8 @@ fn oldest_unsent_row(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreErro
         .transpose()
 }
 
-/// Stores the messages that still await forwarding for later entries, behind those already waiting.
-/// Entries before version 6 drop the copies beyond a limit.
+/// Stores the messages that still await forwarding, for later Raft entries, behind those already
+/// waiting. Before version 6, copies beyond a limit are dropped.
 fn store_remaining<S: Store>(
     tx: &mut Tx<'_, S>,
     fresh: VecDeque<Unsent>,
@@ -151,8 +153,8 @@ fn store_remaining<S: Store>(
     Ok(())
 }
 
-/// Deletes the bodies of deleted chunks that were kept for forwarding, once no message awaits
-/// forwarding.
+/// Deletes the bodies of deleted messages that were kept only to be forwarded, once no message
+/// awaits forwarding.
 fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     if oldest_unsent_row(&tx.rows)?.is_some() {
         return Ok(());
@@ -176,10 +178,11 @@ fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
 /// Publishes the forwarded copies and dead letters of one log entry.
 #[derive(Default)]
 pub(crate) struct Copier {
-    /// The messages that this entry has yet to forward. Storing a copy can add more, by dropping
-    /// messages from its target.
+    /// The messages that this Raft entry has yet to forward. Storing a copy can add more, if its
+    /// target queue drops old messages to make space.
     fresh: VecDeque<Unsent>,
-    /// The body that was read last: consecutive messages mostly share one.
+    /// Caches the bytes of the stored batch that was read last, since consecutive messages are
+    /// usually in the same batch.
     body: Option<(QueueId, u64, Body)>,
     /// Caches the most recently read messages of an unfinished fan-out.
     staged: Copies,
@@ -202,8 +205,8 @@ impl Copier {
         }
         while sent < count && (is_first && sent == 0 || tx.rows.touched() < until) {
             match self.send(tx, of, sent, None, false)? {
-                // Add the copy to the target's ordinary outbox. The next entry moves it to the
-                // outbox of its routing class.
+                // The copy is blocked. Add it to its target's ordinary outbox, from which the next
+                // Raft entry moves it to a separate one for its routing keys and headers.
                 Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
                     return outbox::push(tx, of.clone().skip_first(sent), Blocked::Unspecified)
                         .map(|()| count);
@@ -220,9 +223,9 @@ impl Copier {
         Ok(sent)
     }
 
-    /// Tries to copy one message. If the rule's recorded owner lacks permission, the permissions of
-    /// `successor` are tried. `has_waited` is set if the message has been pending for lack of a
-    /// route.
+    /// Tries to copy one message to its dead-letter queue or exchange. If the user who set up the
+    /// forwarding lacks permission, the permissions of `successor` are tried. `has_waited` is set
+    /// if an earlier attempt found no route.
     pub(crate) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -282,7 +285,8 @@ impl Copier {
                 };
                 let mut body = tx.rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
                 let size = compression::plain_bytes(&body);
-                // Charge the decompression as if the uncompressed row were read.
+                // Charge the decompression to the work budget, as if the uncompressed bytes were
+                // read.
                 tx.rows.charge_rows(
                     (size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64,
                 );
@@ -295,7 +299,7 @@ impl Copier {
         let begin = of.offset as usize + of.bytes(number) as usize;
         let bytes = body.plain(begin..begin + of.lengths[number] as usize)?;
         self.body = Some((queue, chunk, body));
-        // Admission has already rejected messages that cannot be decoded.
+        // Decoding cannot fail: the leader rejects undecodable messages when they are published.
         Ok(Message::decode(bytes).unwrap_or_default())
     }
 }
@@ -309,7 +313,7 @@ impl Sent {
         })
     }
 
-    /// Records this as the final result of a copy.
+    /// Counts and traces this as the final result of forwarding a message.
     pub(crate) fn record_result<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
@@ -332,8 +336,8 @@ impl Sent {
     }
 }
 
-/// Counts and traces the result of copying, unless the subscription was deleted or has a new id
-/// after a seek or purge.
+/// Counts and traces the result of forwarding messages, unless their subscription was deleted,
+/// purged or moved by a seek in the meantime.
 fn record_result<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

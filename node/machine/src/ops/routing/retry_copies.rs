@@ -1,5 +1,5 @@
-//! Retries the pending copies of the outboxes that a tick found due, in order and within the work
-//! budget.
+//! Retries dead letters and other copies that their targets could not accept, when their outbox's
+//! timer has fired. Works in order and within the work budget.
 
 use bytes::Bytes;
 
@@ -41,8 +41,9 @@ pub(crate) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
     Ok(())
 }
 
-/// Retries an outbox's copies in order: tries at least one, and stops at the first that is blocked.
-/// A copy that is blocked by its own content moves to a separate outbox instead.
+/// Retries the blocked copies in an outbox in order: tries at least one, and stops at the first
+/// that is still blocked. One that is blocked only by its own content, such as its routing key,
+/// moves to a separate outbox instead.
 fn drain<S: Store>(
     tx: &mut Tx<'_, S>,
     copier: &mut Copier,
@@ -93,9 +94,9 @@ fn drain<S: Store>(
     Ok(blocked)
 }
 
-/// Returns whether a purge or deletion of the source has discarded the copies, and the current
-/// owner of their rule. That user can stand in for a deleted one, whose copies would otherwise wait
-/// forever.
+/// Returns whether the pending copies were discarded by a purge or deletion of their source queue,
+/// and the user who now owns their forward rule. That user can stand in for a deleted owner, whose
+/// copies would otherwise wait forever.
 fn source_status<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -118,7 +119,8 @@ fn source_status<S: Store>(
         Err(Stop::Refused(_)) => return Ok((true, None)),
         Err(Stop::Store(error)) => return Err(error),
     };
-    // If the rule now has another target, its owner has not authorized copies to the old target.
+    // If the forward rule now has another target, its owner has not authorized copies to the old
+    // target.
     Ok((
         is_purged,
         rule.filter(|rule| rule.rules.to(of.on()) == of.to)

@@ -25,7 +25,7 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::{lookup, outbox, quotas, rules};
 
-/// A queue, and the indexes of its messages.
+/// A target queue, and the indexes of the messages that are routed to it.
 type Routed<'t> = (&'t (String, QueueId), Vec<u32>);
 
 struct Batch {
@@ -91,8 +91,8 @@ pub(crate) fn publish<S: Store>(
     for ((name, id), some) in &queues {
         rules::check_routed(tx, command, *id, name, some.iter().map(|at| before + at))?;
     }
-    // Partitioned queues go first and are never left to later entries, because the reply has to
-    // name the messages that are relayed to other partitions.
+    // Partitioned queues go first and are never left to later Raft entries, because the reply has
+    // to name the messages that are relayed to other partitions.
     let mut queues = Vec::from_iter(queues);
     let mut later = Vec::new();
     let mut partitioned = BTreeSet::new();
@@ -143,9 +143,8 @@ pub(crate) fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>
         .sum()
 }
 
-/// Relays a routed batch from a partition other than 0, using the routes in the command. Each
-/// queue's copies go to partition 0 in an outbox of their own, so that a full queue delays no
-/// other.
+/// Relays a batch that was published through an exchange to partition 0, using the routes in the
+/// command. Each target queue has its own outbox, so that a full queue delays no other.
 fn relay_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     from: split::Sender<'_>,
@@ -217,7 +216,7 @@ fn relay_copies<S: Store>(
 }
 
 impl Batch {
-    /// Finds the queues of each message.
+    /// Finds the queues that each message is routed to.
     fn route<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -300,8 +299,8 @@ impl Batch {
         Ok(positions)
     }
 
-    /// Leaves the copies for these queues to later entries. A queue that is still blocking earlier
-    /// copies refuses the new ones.
+    /// Leaves it to later Raft entries to store the routed messages in these queues. A queue for
+    /// which earlier copies are still blocked refuses the new ones.
     fn defer<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,

@@ -21,10 +21,10 @@ use crate::workflows::outcomes::{self, Report};
 use crate::workflows::settings::Limits;
 use crate::workflows::{cleanup, end, sub_of};
 
-/// How many times its limit a journal may grow. Workers park a run at the limit, but must still
-/// record its unfinished steps and its compensation, so this hard limit only stops a misbehaving
-/// worker. Only entries written by workers count, because step outcomes and relayed signals cannot
-/// be refused.
+/// The hard limit on a workflow journal, as a multiple of its configured limit. Workers park a run
+/// at the configured limit, but must still record its unfinished steps and its compensation, so
+/// this only stops a misbehaving worker. Only entries written by workers count, because step
+/// outcomes and relayed signals cannot be refused.
 const OVERRUN_FACTOR: u64 = 4;
 const OVERRUN_ENTRIES: u64 = 1024;
 const OVERRUN_BYTES: u64 = 64 << 20;
@@ -86,14 +86,15 @@ pub(in crate::ops) fn record<S: Store>(
     Ok((caller, done))
 }
 
-/// Remembers when a run first took a patch (a versioned change to the workflow's code), so that
-/// workers can tell which runs started after it.
+/// Remembers when a workflow run first took a patch (a versioned change to the workflow's code), so
+/// that workers can tell which runs started after it.
 fn record_first_patch_use<S: Store>(
     tx: &mut Tx<'_, S>,
     id: RunId,
     name: &str,
 ) -> Result<(), StoreError> {
-    /// The patches are stored in the queue's row, which must stay small.
+    /// The maximum workflow patches to remember. They are stored in the queue's row, which must
+    /// stay small.
     const PATCHES_MAX: usize = 16;
     let since_ms = tx.now_ms;
     if let Some(workflow) = &mut tx.queue(id.queue)?.workflow
@@ -110,15 +111,15 @@ fn record_first_patch_use<S: Store>(
     Ok(())
 }
 
-/// A current lease.
+/// A worker's current lease on a workflow run.
 #[derive(Clone, Copy)]
 struct Lease {
     consumer: u64,
     token: u64,
 }
 
-/// Checks that a worker's record carries the workflow run's current lease token. Unless the record
-/// reports a failed attempt, also resets the run's counts of failures and consumer deaths.
+/// Checks that a worker's journal update carries the workflow run's current lease token. Unless the
+/// update reports a failed attempt, also resets the run's counts of failures and consumer deaths.
 fn check_lease_and_reset<S: Store>(
     tx: &mut Tx<'_, S>,
     id: RunId,
@@ -143,8 +144,8 @@ fn check_lease_and_reset<S: Store>(
     let reset = Run {
         attempt: if is_progress { 1 } else { held.attempt },
         deaths: if is_progress { 0 } else { held.deaths },
-        // The next delivery is not marked as a redelivery, so its worker knows that no step was
-        // interrupted.
+        // If the worker gives up the workflow run, its next delivery is not marked as a redelivery.
+        // That tells the next worker that no step was interrupted.
         leases: if record.then() == Then::Continue {
             held.leases
         } else {
@@ -162,7 +163,8 @@ fn check_lease_and_reset<S: Store>(
     Ok(Lease { consumer, token })
 }
 
-/// Links the unread signal `number` to the entry that consumed it.
+/// Marks the signal at journal entry `number` as read, by linking it to the journal entry that
+/// consumed it.
 fn mark_read<S: Store>(
     tx: &mut Tx<'_, S>,
     journal: &mut OpenJournal,
@@ -180,8 +182,8 @@ fn mark_read<S: Store>(
     Ok(tx.put_message(&place, &Entry { link, ..signal })?)
 }
 
-/// Applies [`Record::then`] to the journal, and saves it. Returns how to settle the lease, and
-/// with which delay.
+/// Suspends, parks, restarts or ends a workflow run as [`Record::then`] says, and saves its
+/// journal. Returns how to settle the run's lease, and with which delay.
 fn apply_next_state<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
@@ -201,11 +203,11 @@ fn apply_next_state<S: Store>(
             };
             Some((Outcome::Release, delay_ms))
         }
-        // Do not park a run that has a cancel or resume which the worker has not seen: that command
-        // would have redriven it.
+        // Do not park a workflow run that has a cancel or resume which the worker has not seen:
+        // arriving a moment later, that request would have unparked it.
         Then::Park | Then::Retry if has_unseen_command => Some((Outcome::Release, 0)),
-        // A cancel that was already confirmed wins over completion. Release the run, so that the
-        // next worker undoes its steps.
+        // A cancel that was already confirmed wins over completion. Release the workflow run, so
+        // that the next worker undoes its steps.
         Then::Complete | Then::Restart if has_unseen_command && journal.header.is_cancelled => {
             Some((Outcome::Release, 0))
         }

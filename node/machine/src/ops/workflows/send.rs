@@ -28,8 +28,8 @@ use crate::workflows::settings::Limits;
 use crate::workflows::{cleanup, end, outcomes, state, sub_of};
 use crate::{lookup, quotas};
 
-/// The bytes by which workflow steps may exceed the byte quota. Journal bytes do not count against
-/// steps, because a journal expires only after its run has finished.
+/// The bytes by which workflow steps may exceed the byte quota. Journals are not counted against
+/// them, because a journal is freed only after its run has finished, which needs those steps.
 pub(in crate::ops) fn step_quota_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -39,8 +39,9 @@ pub(in crate::ops) fn step_quota_allowance<S: Store>(
     Ok(counts.quotas().bytes.saturating_add(beyond))
 }
 
-/// Checks the quota for messages that are relayed to another partition. A small signal, a cancel or
-/// a resume may use part of the reserve for workflow steps, because it may end a run.
+/// Checks the byte quota for messages that are relayed to another partition. A small workflow
+/// signal, a cancel or a resume may use part of the reserve for workflow steps, because it may end
+/// a run and so free space.
 pub(in crate::ops) fn check_outbound_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -58,8 +59,8 @@ pub(in crate::ops) fn check_outbound_quota<S: Store>(
     )?)
 }
 
-/// The bytes by which a relayed message may exceed the byte quota. Journals are freed only after
-/// their runs finish, and those runs may be waiting for messages in the same outbox. Starts and
+/// The bytes by which a relayed message may exceed the byte quota. Workflow journals are freed only
+/// after their runs finish, and those runs may be waiting for messages behind this one. Starts and
 /// signals add to the journals, so their allowance is bounded.
 pub(in crate::ops) fn relayed_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -78,7 +79,8 @@ pub(in crate::ops) fn relayed_allowance<S: Store>(
     })
 }
 
-/// Publishes a single message that is linked to a workflow run. `name` is the name of `queue`.
+/// Publishes a workflow step's message, or sends a signal, cancel or resume to a workflow run.
+/// `name` is the name of `queue`.
 pub(in crate::ops) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -90,7 +92,8 @@ pub(in crate::ops) fn publish<S: Store>(
         return publish_step(tx, queue, messages, address);
     }
     if messages.is_copy && tx.queue(queue)?.workflow.is_none() {
-        // The workflow was replaced by a plain queue. A confirmed signal must still be kept.
+        // The workflow was deleted and recreated as a plain queue. A signal that was already
+        // confirmed to its sender must still be kept.
         return match address.kind() {
             AddressKind::Signal => {
                 let plain = Messages {
@@ -197,8 +200,8 @@ fn publish_step<S: Store>(
         found => found?,
     };
     address.entry.is_of_run = tx.sub(sub)?.is_workflow;
-    // A child run frees its space only when it ends, so hold back part of the reserve for the
-    // child's own steps.
+    // A child workflow run frees its space only when it ends, so hold back part of the quota
+    // reserve for the child's own steps.
     let withheld = if address.entry.is_of_run {
         tx.quota_allowance.min(STEPS_RESERVE_BYTES / 2)
     } else {
@@ -249,7 +252,8 @@ fn check_quota<S: Store>(
     )?)
 }
 
-/// Appends a signal to a run's journal. Returns false if the run already has a signal with this id.
+/// Appends a signal to a workflow run's journal. Returns false if the run already has a signal with
+/// this id.
 fn send_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     run: RunId,
@@ -270,8 +274,8 @@ fn send_signal<S: Store>(
             Limits::of(&tx.queue(run.queue)?.settings),
         )?;
     }
-    // Exempt a small signal from the quota if the run may be waiting for it. Waiting runs can fill
-    // the quota, and each may need a signal to finish.
+    // Exempt a small signal from the quota if the workflow run may be waiting for it. Waiting runs
+    // can fill the quota, and each may need a signal to finish.
     let may_be_awaited = header.is_some_and(|it| it.records > 0 && it.unread == 0);
     if !may_be_awaited || signal.size() > SIGNAL_RESERVE_BYTES {
         check_quota(tx, run.queue, &signal, !can_refuse)?;
@@ -285,7 +289,8 @@ fn send_signal<S: Store>(
     Ok(true)
 }
 
-/// Stores a relayed signal that arrived after its run had ended, as an unread signal.
+/// Stores a signal that was relayed from another partition and arrived after its workflow run had
+/// ended. It is kept as an unread signal.
 fn store_late_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
@@ -297,9 +302,9 @@ fn store_late_signal<S: Store>(
     journal.save(tx)
 }
 
-/// Stores a relayed signal for an unknown run. Such signals share the journal of a placeholder run
-/// that has already failed, so that they are listed, forwarded and expired like other unread
-/// signals.
+/// Stores a relayed signal for an unknown workflow run. Such signals share the journal of a
+/// placeholder run that has already failed, so that they are listed, forwarded and expired like
+/// other unread signals.
 fn store_stray_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -316,8 +321,8 @@ fn store_stray_signal<S: Store>(
         position: STRAY_POSITION,
     };
     match OpenJournal::stored(&tx.rows, id)? {
-        // The expired placeholder journal is deleted within a few ticks, and the relay is then
-        // retried.
+        // The journal that collects signals for unknown runs has expired. It is deleted within a
+        // few ticks, and the relay is then retried.
         Some(journal) if journal.header.is_expired => Err(Refusal::Postponed.into()),
         Some(mut journal) => {
             end::restart_retention(tx, &mut journal)?;
@@ -345,7 +350,7 @@ fn store_stray_signal<S: Store>(
     }
 }
 
-/// Cancels or resumes a run. Returns false if that changes nothing.
+/// Cancels or resumes a workflow run. Returns false if that changes nothing.
 fn send_command<S: Store>(
     tx: &mut Tx<'_, S>,
     run: RunId,
