@@ -71,7 +71,7 @@ pub(crate) fn unpark_event(op: &Unpark) -> Option<AuditEvent<'_>> {
 pub(crate) fn put_user_event(op: &PutUser) -> Option<AuditEvent<'_>> {
     let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
     Some((
-        select_act(op.revision == 0, op.user.is_none(), acts),
+        select_audit_action(op.revision == 0, op.user.is_none(), acts),
         "",
         op.name.clone(),
     ))
@@ -84,7 +84,7 @@ pub(crate) fn put_namespace_event(op: &PutNamespace) -> Option<AuditEvent<'_>> {
         Act::DeleteNamespace,
     ];
     Some((
-        select_act(op.revision == 0, op.quotas.is_none(), acts),
+        select_audit_action(op.revision == 0, op.quotas.is_none(), acts),
         "",
         op.name.clone(),
     ))
@@ -105,7 +105,11 @@ pub(crate) fn schedule_event(op: &Transact) -> Option<AuditEvent<'_>> {
         Act::UpdateSchedule,
         Act::DeleteSchedule,
     ];
-    queue_event(select_act(is_new, put.delete, acts), &op.namespace, name)
+    queue_event(
+        select_audit_action(is_new, put.delete, acts),
+        &op.namespace,
+        name,
+    )
 }
 
 /// The audit event of a transaction that cancels or resumes a workflow run.
@@ -119,7 +123,7 @@ pub(crate) fn workflow_run_event(op: &Transact) -> Option<AuditEvent<'_>> {
     queue_event(act, &op.namespace, &format!("{workflow}/{}", address.run))
 }
 
-fn select_act(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {
+fn select_audit_action(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {
     match (is_new, is_gone) {
         (_, true) => delete,
         (true, false) => create,

@@ -168,7 +168,7 @@ fn finish_commands<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     ops::forward(tx)?;
     workflows::finish_entry(tx)?;
     assign::assign_all(tx)?;
-    ops::end_credit_once(tx)?;
+    ops::clear_single_poll_credit(tx)?;
     ready_limit::mark_over_limit(tx)?;
     trace::write(tx)
 }

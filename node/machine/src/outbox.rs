@@ -26,7 +26,10 @@ pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, Stor
 }
 
 /// Whether deleting a queue now could discard its dead letters or forwarded copies.
-pub(crate) fn has_outbound<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<bool, StoreError> {
+pub(crate) fn has_pending_copies<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+) -> Result<bool, StoreError> {
     let Queue {
         pending, inbound, ..
     } = *tx.queue(id)?;

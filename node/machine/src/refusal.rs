@@ -267,7 +267,7 @@ pub enum Refusal {
     #[error("the schema or the routes of {0:?} changed during the request")]
     Unvalidated(String),
     /// A message body violates its queue's schema. Only the leader's service reports this.
-    #[error("the body{} does not match the schema of {queue:?}: {}{problem}", message_index_phrase(*.index), pointer_prefix(.pointer))]
+    #[error("the body{} does not match the schema of {queue:?}: {}{problem}", message_index_phrase(*.index), json_pointer_prefix(.pointer))]
     SchemaViolation {
         /// The queue's name.
         queue: String,
@@ -506,7 +506,7 @@ fn message_index_phrase(index: Option<u32>) -> String {
     index.map_or_else(String::new, |index| format!(" of message {index}"))
 }
 
-fn pointer_prefix(pointer: &str) -> String {
+fn json_pointer_prefix(pointer: &str) -> String {
     match pointer {
         "" => String::new(),
         _ => format!("{pointer}: "),

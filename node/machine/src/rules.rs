@@ -59,7 +59,7 @@ pub(crate) fn check_batch<S: Store>(
 
 /// Checks that the leader validated a transaction's messages against the current schema of each
 /// queue that its batches, fan-ins and events name.
-pub(crate) fn check_named<S: Store>(
+pub(crate) fn check_named_queue_schemas<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     command: &Transact,
@@ -77,7 +77,7 @@ pub(crate) fn check_named<S: Store>(
         if let Ok(name) = Name::queue("queue", queue)
             && let Some(id) = lookup::find_queue(&tx.rows, namespace, name)?
         {
-            check_routed(tx, command, id, queue, [])?;
+            check_routed_schema(tx, command, id, queue, [])?;
         }
     }
     Ok(())
@@ -85,7 +85,7 @@ pub(crate) fn check_named<S: Store>(
 
 /// Checks that the leader validated the transaction's messages with these indexes against the
 /// queue's current schema.
-pub(crate) fn check_routed<S: Store>(
+pub(crate) fn check_routed_schema<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
     id: QueueId,
@@ -105,7 +105,7 @@ pub(crate) fn check_routed<S: Store>(
     if rule == 0 {
         return Ok(());
     }
-    let is_validated = find(command, name).is_some_and(|it| {
+    let is_validated = find_validation(command, name).is_some_and(|it| {
         let covers = |index| {
             it.routed.binary_search(&index).is_ok() && it.invalid.binary_search(&index).is_err()
         };
@@ -119,10 +119,10 @@ pub(crate) fn check_routed<S: Store>(
 
 /// Whether the transaction's message with this index violates the queue's schema.
 pub(crate) fn is_invalid(command: &Transact, queue: &str, index: u32) -> bool {
-    find(command, queue).is_some_and(|it| it.invalid.binary_search(&index).is_ok())
+    find_validation(command, queue).is_some_and(|it| it.invalid.binary_search(&index).is_ok())
 }
 
-fn find<'a>(command: &'a Transact, queue: &str) -> Option<&'a Validated> {
+fn find_validation<'a>(command: &'a Transact, queue: &str) -> Option<&'a Validated> {
     let all = &command.validated;
     let found = all.binary_search_by(|it| it.queue.as_str().cmp(queue));
     found.ok().map(|at| &all[at])

@@ -342,7 +342,7 @@ impl Op {
         })
     }
 
-    pub(super) fn check_unbound(&self) -> Result<(), Refusal> {
+    pub(super) fn check_names_no_partition(&self) -> Result<(), Refusal> {
         if self
             .defines()
             .is_some_and(|(namespace, _)| partitions::split(namespace).1.is_some())

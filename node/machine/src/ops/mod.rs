@@ -23,7 +23,9 @@ pub(crate) use cluster::put_namespace::put_namespace;
 pub(crate) use cluster::put_user::put_user;
 pub(crate) use cluster::raise_version::raise_version;
 pub(crate) use cluster::sync_catalogue::sync_catalogue;
-pub(crate) use consume::attach::{attach, credit_bytes, end_credit_once, session_timeout_ms};
+pub(crate) use consume::attach::{
+    attach, clear_single_poll_credit, credit_bytes, session_timeout_ms,
+};
 pub(crate) use consume::credit::credit;
 pub(crate) use consume::detach::detach;
 pub(crate) use consume::ranges::Range;

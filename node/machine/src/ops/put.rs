@@ -85,7 +85,7 @@ pub(super) fn write<S: Store>(
         *bytes += size(&put.value);
         match writer {
             Writer::Join { needs_quota: false } | Writer::Node(QuotaUse::Exempt) => {}
-            Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
+            Writer::Node(_) => check_quota_with_reserve(tx.namespace(namespace)?, &counts)?,
             Writer::Client | Writer::Join { needs_quota: true } => {
                 check_growth(tx.namespace(namespace)?, &counts)?;
                 // A write that turns an existing value into an incomplete fan-in is charged like a
@@ -157,7 +157,7 @@ fn check_growth(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_reserve(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
+fn check_quota_with_reserve(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
     let quotas = after.quotas();
     if after.kv_keys > before.kv_keys {
         quotas::check(

@@ -166,7 +166,7 @@ fn process_deadline<S: Store>(
     match due {
         Some(Due::Lease) => expire_leases(tx, row),
         Some(Due::Retry) => end_backoff(tx, row),
-        Some(Due::IdleProducer) => check_idle(tx, row),
+        Some(Due::IdleProducer) => expire_producer_if_idle(tx, row),
         Some(Due::Delay) => end_delay(tx, row),
         Some(Due::Expiry) => expire_messages(tx, row, value),
         Some(Due::Job) => unpark::resume_job(tx, row).map(|()| Some(Part::REPORTED)),
@@ -190,7 +190,7 @@ fn process_deadline<S: Store>(
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Join) => super::joins::time_out(tx, row).map(|()| Some(Part::REPORTED)),
         Some(Due::Runs) => workflows::end::expire(tx, row).map(|()| Some(Part::REPORTED)),
-        Some(Due::Cut) => check_cut(tx, row),
+        Some(Due::Cut) => check_pre_partition_backlog(tx, row),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
             let (first, end) = sweep::handle_age_timer(tx, row)?;
@@ -205,7 +205,10 @@ fn process_deadline<S: Store>(
     }
 }
 
-fn check_cut<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
+fn check_pre_partition_backlog<S: Store>(
+    tx: &mut Tx<'_, S>,
+    row: &[u8],
+) -> Result<Option<Part>, StoreError> {
     let queue = Fields::of(row).queue()?;
     if tx.find_queue(queue)?.is_none() {
         return Ok(None);
@@ -219,7 +222,10 @@ fn check_cut<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, S
 }
 
 /// The range of messages that a timer was set for, if its subscription still exists.
-fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run)>, StoreError> {
+fn range_of_deadline<S: Store>(
+    tx: &mut Tx<'_, S>,
+    row: &[u8],
+) -> Result<Option<(SubId, Run)>, StoreError> {
     let mut fields = Fields::of(row);
     let first = fields.u64()?;
     let sub = fields.sub()?;
@@ -256,7 +262,7 @@ fn lease_end_within_budget<S: Store>(
 
 /// Expires the range of leases whose timer has fired.
 fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
-    let Some((sub, run)) = run_of(tx, row)? else {
+    let Some((sub, run)) = range_of_deadline(tx, row)? else {
         return Ok(None);
     };
     if !matches!(run.state, State::Leased { .. }) {
@@ -280,7 +286,7 @@ fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part
 
 /// Makes messages ready after their backoff.
 fn end_backoff<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
-    let Some((sub, run)) = run_of(tx, row)? else {
+    let Some((sub, run)) = range_of_deadline(tx, row)? else {
         return Ok(None);
     };
     let keyed = tx.sub(sub)?.is_keyed();
@@ -320,7 +326,7 @@ fn end_backoff<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>,
 
 /// Makes delayed messages ready.
 fn end_delay<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
-    let Some((sub, run)) = run_of(tx, row)? else {
+    let Some((sub, run)) = range_of_deadline(tx, row)? else {
         return Ok(None);
     };
     let keyed = tx.sub(sub)?.is_keyed();
@@ -380,7 +386,10 @@ fn expire_messages<S: Store>(
 
 /// Removes a producer session that has been idle for its time to live. Otherwise resets its timer,
 /// which publishes do not do.
-fn check_idle<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
+fn expire_producer_if_idle<S: Store>(
+    tx: &mut Tx<'_, S>,
+    row: &[u8],
+) -> Result<Option<Part>, StoreError> {
     let id = key::last_u64(row)?;
     let now_ms = tx.now_ms;
     let Some(producer) = tx.find_producer(id)?.as_mut() else {

@@ -40,8 +40,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     if let Some(receipt) = find_receipt(tx, command)? {
         return Ok(Reply::Transacted(receipt));
     }
-    split::check_keys(tx, namespace, command)?;
-    rules::check_named(tx, namespace, command)?;
+    split::check_local_key_access(tx, namespace, command)?;
+    rules::check_named_queue_schemas(tx, namespace, command)?;
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
     // Limit the routing work per Raft entry here. Its cost depends on the state, so the leader
@@ -358,7 +358,8 @@ fn publish_by_subject<S: Store>(
     let mut owners = crate::owner::Owners::default();
     for (at, message) in messages.heads().enumerate() {
         if !known.contains_key(&message.subject) {
-            let found = split::routed_to(tx, namespace, command, &message.subject, &mut owners)?;
+            let found =
+                split::queues_for_subject(tx, namespace, command, &message.subject, &mut owners)?;
             // Charge the work budget for matching the route patterns, which costs as much as
             // reading them.
             tx.rows.charge_rows(found.len() as u64);
@@ -381,7 +382,7 @@ fn publish_by_subject<S: Store>(
     for (queue, (id, some)) in &queues {
         if let Some(id) = id {
             let indexes = some.iter().map(|at| before + *at as u32);
-            rules::check_routed(tx, command, *id, queue, indexes)?;
+            rules::check_routed_schema(tx, command, *id, queue, indexes)?;
         }
     }
     let is_divided = queues

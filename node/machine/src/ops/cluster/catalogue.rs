@@ -28,7 +28,7 @@ pub(crate) fn check_writable<S: Store>(tx: &Tx<'_, S>) -> Result<Progress, Stop>
 }
 
 /// Raises the catalogue's revision after a change, if the cluster has a catalogue.
-pub(crate) fn bump_if_started<S: Store>(
+pub(crate) fn bump_revision_if_present<S: Store>(
     tx: &mut Tx<'_, S>,
     progress: Progress,
 ) -> Result<(), StoreError> {
@@ -248,7 +248,7 @@ pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlace
     )?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::placement(name))?;
-    bump_if_started(tx, progress)?;
+    bump_revision_if_present(tx, progress)?;
     Ok(Reply::Updated { revision })
 }
 
@@ -259,7 +259,7 @@ fn store_placement<S: Store>(
     progress: Progress,
 ) -> Done {
     tx.put_message(&key::placement(name), placement)?;
-    bump_if_started(tx, progress)?;
+    bump_revision_if_present(tx, progress)?;
     Ok(Reply::Updated {
         revision: placement.revision,
     })

@@ -92,6 +92,6 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
         }
     }
     tx.forget_callers();
-    catalogue::bump_if_started(tx, progress)?;
+    catalogue::bump_revision_if_present(tx, progress)?;
     Ok(Reply::Updated { revision })
 }

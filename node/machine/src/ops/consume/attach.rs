@@ -32,7 +32,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
         .transpose()?;
     let role = command.role();
     check_role(tx.sub(sub)?, before, role, &command.queue)?;
-    check_kind(tx.sub(sub)?, &command)?;
+    check_workflow_consumer(tx.sub(sub)?, &command)?;
     if role == Role::Exclusive
         && command.namespace.contains('@')
         && tx.queue(queue)?.partitions() > 0
@@ -103,7 +103,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
 
 /// Sets the credit to 0 for each consumer that attached for a [single poll](Attach::once) in this
 /// Raft entry and got messages.
-pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+pub(crate) fn clear_single_poll_credit<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut attached = std::mem::take(&mut tx.attached_once);
     let served = tx.effects.iter().filter_map(|effect| match effect {
         Effect::Assigned { consumer, .. } => attached.take(consumer),
@@ -119,7 +119,7 @@ pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreE
 
 /// Keeps ordinary consumers away from a workflow, because acknowledging would end its runs
 /// unexecuted.
-fn check_kind(sub: &Sub, command: &Attach) -> Result<(), Refusal> {
+fn check_workflow_consumer(sub: &Sub, command: &Attach) -> Result<(), Refusal> {
     match (sub.is_workflow, command.executes_runs) {
         (true, false) => Err(Refusal::Invalid {
             field: "queue",

@@ -3,7 +3,7 @@
 use quorate_terms::joins::EVENT_PREFIX;
 use quorate_terms::partitions::bind;
 
-use super::reschedule::delayed_runs;
+use super::reschedule::find_delayed_message;
 use crate::command::Cancel;
 use crate::effect::Effect;
 use crate::error::Stop;
@@ -37,8 +37,8 @@ pub(crate) fn cancel<S: Store>(
         crate::workflows::settings::forbid_removal(tx, queue)?;
     }
     let found = match command.in_any_state {
-        true => unfinished_runs(tx, queue, &command.queue, command.position, &command.id),
-        false => delayed_runs(tx, queue, command.position, &command.id),
+        true => find_unfinished_message(tx, queue, &command.queue, command.position, &command.id),
+        false => find_delayed_message(tx, queue, command.position, &command.id),
     };
     match found {
         Ok((position, all)) => Ok(all
@@ -61,7 +61,7 @@ pub(crate) fn cancel_unfinished<S: Store>(
     name: &str,
     position: u64,
 ) -> Result<(), Stop> {
-    for (sub, run) in unfinished_runs(tx, queue, name, position, "")?.1 {
+    for (sub, run) in find_unfinished_message(tx, queue, name, position, "")?.1 {
         cancel_in_sub(tx, sub, &run, position)?;
     }
     Ok(())
@@ -91,7 +91,7 @@ pub(crate) fn position_of<S: Store>(
     Ok(position)
 }
 
-fn unfinished_runs<S: Store>(
+fn find_unfinished_message<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     name: &str,

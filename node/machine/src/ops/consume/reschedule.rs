@@ -28,7 +28,7 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     {
         return Ok(Reply::Done);
     }
-    let (position, found) = delayed_runs(tx, queue, command.position, &command.id)?;
+    let (position, found) = find_delayed_message(tx, queue, command.position, &command.id)?;
     if command.deliver_at_ms == 0 {
         found
             .iter()
@@ -42,7 +42,7 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
         position,
         command.deliver_at_ms,
     )?;
-    move_times(tx, queue, position, deliver_at_ms)?;
+    shift_due_time_and_expiry(tx, queue, position, deliver_at_ms)?;
     for (sub, run) in found {
         let part = runs::take(tx, sub, &run, position, position + 1)?;
         tx.touch(sub);
@@ -61,7 +61,7 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
 /// Returns a message's position, and the range of delayed messages that holds it in each
 /// subscription. Refuses the command unless it is delayed in every subscription that has not
 /// finished it.
-pub(crate) fn delayed_runs<S: Store>(
+pub(crate) fn find_delayed_message<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     position: u64,
@@ -88,7 +88,7 @@ pub(crate) fn delayed_runs<S: Store>(
 }
 
 /// Updates a stored message's due time, and shifts its expiry by the same amount.
-fn move_times<S: Store>(
+fn shift_due_time_and_expiry<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     position: u64,

@@ -163,7 +163,7 @@ fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, Stor
     tx.touch(id);
     let mut begun = false;
     while job.lane.is_none() {
-        let limit = step_limit(tx, job, begun)?;
+        let limit = next_batch_limit(tx, job, begun)?;
         if limit == 0 {
             return Ok(false);
         }
@@ -176,7 +176,7 @@ fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, Stor
         return Ok(true);
     }
     while let Some(lane) = next_parked_key(&tx.rows, id, job)? {
-        let limit = step_limit(tx, job, begun)?;
+        let limit = next_batch_limit(tx, job, begun)?;
         if limit == 0 {
             return Ok(false);
         }
@@ -191,7 +191,11 @@ fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, Stor
 
 /// How many parked messages the job may redrive or discard next. 0 means that it must wait for a
 /// later Raft entry.
-fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, StoreError> {
+fn next_batch_limit<S: Store>(
+    tx: &mut Tx<'_, S>,
+    job: &Job,
+    begun: bool,
+) -> Result<u64, StoreError> {
     if begun && tx.is_full() {
         return Ok(0);
     }

@@ -107,7 +107,7 @@ fn cached_target<'t, S: Store>(
     id: QueueId,
 ) -> Result<Option<&'t mut Target>, StoreError> {
     if !tx.deferred.appends.queues.contains_key(&id) {
-        let target = plain_target(tx, id)?;
+        let target = target_if_deferrable(tx, id)?;
         tx.deferred.appends.queues.insert(id, target);
     }
     Ok(tx
@@ -118,7 +118,7 @@ fn cached_target<'t, S: Store>(
         .and_then(Option::as_mut))
 }
 
-fn plain_target<S: Store>(
+fn target_if_deferrable<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
 ) -> Result<Option<Target>, StoreError> {

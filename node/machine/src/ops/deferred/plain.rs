@@ -28,7 +28,7 @@ const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REAC
 
 /// Whether the transaction is simple enough to run while earlier commands' writes are still
 /// buffered: it reads nothing that they change, except the leases that it acknowledges.
-fn is_plain(command: &Transact) -> bool {
+fn is_deferrable(command: &Transact) -> bool {
     let Transact {
         require,
         settle,
@@ -62,7 +62,8 @@ pub(super) fn transact<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
 ) -> Result<Option<Reply>, Stop> {
-    if !is_plain(command) || tx.version >= JOINS && command.put.iter().any(joins::may_delete_record)
+    if !is_deferrable(command)
+        || tx.version >= JOINS && command.put.iter().any(joins::may_delete_record)
     {
         return Ok(None);
     }
@@ -71,8 +72,8 @@ pub(super) fn transact<S: Store>(
     if let Some(receipt) = find_receipt(tx, command)? {
         return Ok(Some(Reply::Transacted(receipt)));
     }
-    split::check_keys(tx, namespace, command)?;
-    crate::rules::check_named(tx, namespace, command)?;
+    split::check_local_key_access(tx, namespace, command)?;
+    crate::rules::check_named_queue_schemas(tx, namespace, command)?;
     let mut publishes = SmallVec::<[_; 2]>::new();
     for PublishTo {
         queue,

@@ -254,7 +254,7 @@ pub(super) fn take_timer<S: Store>(
             return Err(Refusal::Postponed.into());
         }
     }
-    let runs = match reschedule::delayed_runs(tx, queue, position, "") {
+    let runs = match reschedule::find_delayed_message(tx, queue, position, "") {
         Ok((_, runs)) => runs,
         Err(Stop::Refused(_)) => return Ok(None),
         Err(failed) => return Err(failed),

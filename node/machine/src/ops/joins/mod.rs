@@ -75,7 +75,8 @@ pub(super) fn apply<S: Store>(
         Found::Nothing if join.home != here.partition && !stays => {
             (JoinOutcome::Relayed, relay(tx, &here, join)?)
         }
-        found => Joining::Yes.with_exemption(tx, |tx| apply_step(tx, &mut here, join, found))?,
+        found => Joining::Yes
+            .with_exemption(tx, |tx| apply_join_to_record(tx, &mut here, join, found))?,
     };
     let nth = (command.publish.len() + index) as u32;
     done.published
@@ -87,7 +88,7 @@ pub(super) fn apply<S: Store>(
 
 /// Applies a `Join` to the KV record of its fan-in or event. Returns the outcome, and the record's
 /// new version.
-fn apply_step<S: Store>(
+fn apply_join_to_record<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
     join: &Join,
@@ -273,7 +274,7 @@ pub(super) fn apply_relayed_join<S: Store>(
     let mut home = Home::new(id, namespace, true);
     let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
     let reason = match tx.atomically(|tx| {
-        Joining::Yes.with_exemption(tx, |tx| apply_step(tx, &mut home, join, found))
+        Joining::Yes.with_exemption(tx, |tx| apply_join_to_record(tx, &mut home, join, found))
     }) {
         Err(Stop::Refused(Refusal::Invalid {
             field: STEP_FIELD,

@@ -86,7 +86,7 @@ fn backlog_refusal(sub: &str, kind: &str, advice: &str) -> Stop {
 pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     for (_, id) in lookup::subs(&tx.rows, queue)? {
         if tx.sub(id)?.cut != 0 {
-            release_hold(tx, id)?;
+            release_delivery_hold(tx, id)?;
         }
         tx.sub(id)?.cut_checked = 0;
     }
@@ -136,7 +136,7 @@ pub(crate) fn release_if_drained<S: Store>(
 
 /// Applies two fields of a subscription's relayed settings: whether to wait until partition 0 has
 /// finished the messages from before the partitioning, and the lowest token for new leases.
-pub(super) fn adopt_hold<S: Store>(
+pub(super) fn adopt_delivery_hold<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     wanted: &SubDefinition,
@@ -160,7 +160,7 @@ pub(super) fn adopt_hold<S: Store>(
     Ok(())
 }
 
-fn waiting_subs<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<SubId>, StoreError> {
+fn held_back_subs<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<SubId>, StoreError> {
     let mut found = Vec::new();
     for (_, id) in lookup::subs(&tx.rows, queue)? {
         if tx.sub(id)?.cut != 0 {
@@ -171,7 +171,7 @@ fn waiting_subs<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<SubI
 }
 
 fn schedule_check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
-    if waiting_subs(tx, queue)?.is_empty() {
+    if held_back_subs(tx, queue)?.is_empty() {
         return Ok(());
     }
     let timer = key::deadline_cut(tx.now_ms + CUT_CHECK_MS, queue);
@@ -184,12 +184,12 @@ fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
     let mut has_released = false;
     let mut skips_left = CUT_PARKED_MAX;
     let row = tx.queue(queue)?.clone();
-    for id in waiting_subs(tx, queue)? {
+    for id in held_back_subs(tx, queue)? {
         let sub = *tx.sub(id)?;
-        match first_awaited(&tx.rows, id, &row, &sub, &mut skips_left)? {
+        match first_awaited_message(&tx.rows, id, &row, &sub, &mut skips_left)? {
             Some(position) => tx.sub(id)?.cut_checked = position,
             None => {
-                release_hold(tx, id)?;
+                release_delivery_hold(tx, id)?;
                 has_released = true;
             }
         }
@@ -197,7 +197,7 @@ fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
     Ok(has_released)
 }
 
-fn release_hold<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
+fn release_delivery_hold<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     let sub = tx.sub(id)?;
     sub.cut_checked = std::mem::take(&mut sub.cut);
     sub.token_floor = sub.next_token;
@@ -221,13 +221,13 @@ pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>
         return Ok(None);
     }
     let queue: Queue = row::get(rows, &key::queue(id.queue))?.unwrap_or_default();
-    first_awaited(rows, id, &queue, &sub, &mut { CUT_PARKED_MAX })
+    first_awaited_message(rows, id, &queue, &sub, &mut { CUT_PARKED_MAX })
 }
 
 /// The first message from before the partitioning that partition 0 must finish before the other
 /// partitions deliver. To bound the work, a parked message is returned once `skips_left` parked
 /// ones have been skipped.
-fn first_awaited(
+fn first_awaited_message(
     rows: &impl Read,
     id: SubId,
     queue: &Queue,

@@ -248,13 +248,13 @@ fn adopt_subs<S: Store>(
         crate::ops::queues::delete_sub::remove(tx, sub, Name::or_default("name", &gone.name)?)?;
     }
     for mut sub in wanted.into_iter().filter(|sub| !old.contains(sub)) {
-        sub.start = crate::ops::queues::create_sub::relayed_start(tx, id, sub.start)?;
+        sub.start = crate::ops::queues::create_sub::resolve_relayed_start(tx, id, sub.start)?;
         let exists = old.iter().any(|old| old.name == sub.name);
         // Turn priorities off first if they are no longer wanted, since a queue with priorities
         // refuses a new ordered subscription.
         tx.queue(id)?.settings.priorities &= exists || priorities;
         adopt_sub(tx, namespace, name, sub.clone(), exists)?;
-        super::cut::adopt_hold(tx, lookup::sub(&tx.rows, id, &sub.name)?, &sub)?;
+        super::cut::adopt_delivery_hold(tx, lookup::sub(&tx.rows, id, &sub.name)?, &sub)?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ const SEARCHED_QUEUES_MAX: usize = 4096;
 /// Updates, if needed, the number of partitions over which the namespace spreads its
 /// partition-local KV keys. Call before a queue's partition count changes from `before` to the
 /// count in the command.
-pub(crate) fn on_partition_count<S: Store>(
+pub(crate) fn update_for_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     before: u32,
@@ -84,7 +84,7 @@ fn has_peer_with_workers<S: Store>(
 /// Spreads the namespace's partition-local KV keys over this queue's partition count, if only Kafka
 /// topics have determined that count so far. Call after the queue gains a subscription for
 /// non-Kafka consumers.
-pub(crate) fn on_worker_subscription<S: Store>(
+pub(crate) fn update_for_new_subscription<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     partitions: u32,

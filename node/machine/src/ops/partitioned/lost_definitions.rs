@@ -9,7 +9,7 @@ use quorate_simpoint::{Bug, planted};
 use quorate_terms::partitions::split;
 
 use super::definitions;
-use super::partition_queue::{send, send_to};
+use super::partition_queue::{send, send_definition_to};
 use crate::command::{Definition, LogConfig, LogSettings, Order, Start, SubDefinition};
 use crate::error::Stop;
 use crate::limits::SUBSCRIPTIONS_MAX;
@@ -76,7 +76,7 @@ pub(crate) fn receive<S: Store>(
                 answers: number,
                 ..definitions::of(tx, id, &name)?
             };
-            send_to(tx, space, plain, row.own, &answer, 1).map(drop)
+            send_definition_to(tx, space, plain, row.own, &answer, 1).map(drop)
         }
         _ => {
             if let Some((id, _)) = known.filter(|(_, row)| row.defined == sent.known) {

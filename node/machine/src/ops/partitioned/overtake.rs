@@ -22,7 +22,7 @@ use crate::tx::Tx;
 
 /// Rejects a relay command that may repeat batches which were already delivered out of order.
 /// Returns the reply in that case.
-pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply> {
+pub(super) fn refuse_outdated_relay(command: &Relay, marker: &Relayed) -> Option<Reply> {
     let is_outdated = marker.next < marker.overtaken_end
         && marker.overtaken.last() != Some(&command.overtaken)
         && !planted(Bug::OvertakenRelayedAgain);

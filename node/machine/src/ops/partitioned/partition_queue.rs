@@ -48,7 +48,7 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
                 .into());
             }
             Reply::Done if before != partitions => {
-                check_raise(tx, id, before, command)?;
+                check_partition_increase(tx, id, before, command)?;
                 if !command.remaps_keys {
                     cut::hold_back_new_partitions(tx, id)?;
                 }
@@ -75,7 +75,7 @@ pub(crate) fn set_partition_count<S: Store>(
         lacks_partitions,
         ..
     } = *command;
-    let targets_end = local_keys::on_partition_count(tx, id, before, command)?;
+    let targets_end = local_keys::update_for_partition_count(tx, id, before, command)?;
     definitions::set_partitions(
         tx,
         id,
@@ -93,7 +93,7 @@ pub(crate) fn set_partition_count<S: Store>(
     send(tx, id.namespace, &create.namespace, definition, targets_end)
 }
 
-fn check_raise<S: Store>(
+fn check_partition_increase<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     before: u32,
@@ -143,7 +143,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     };
     let namespace = namespace.to_owned();
     let name = name.to_owned();
-    let mut start = start_of(&op)?;
+    let mut start = check_op_and_get_start(&op)?;
     if tx.version >= JOINS && start.kind() == StartKind::Latest {
         // Record the subscription's creation time, so that a partition which learns of it late can
         // start it there.
@@ -163,7 +163,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         let reply = op.apply(tx)?;
         cut::hold_back_new_subs(tx, id, &before)?;
         let targets_end = if has_workers {
-            local_keys::on_worker_subscription(tx, id, partitions)?
+            local_keys::update_for_new_subscription(tx, id, partitions)?
         } else {
             partitions
         };
@@ -200,13 +200,13 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
 
 /// Returns the start of the subscription that `op` creates. Refuses operations on a partitioned
 /// queue whose outcome would depend on a single partition.
-fn start_of(op: &Op) -> Result<Start, Refusal> {
+fn check_op_and_get_start(op: &Op) -> Result<Start, Refusal> {
     match op {
-        Op::CreateSub(one) if one.start.kind() == StartKind::Position => Err(unsupported(
+        Op::CreateSub(one) if one.start.kind() == StartKind::Position => Err(unsupported_error(
             "start",
             "a start position, since each partition has its own; start at a time, or seek each partition",
         )),
-        Op::RemoveQueue(one) if one.if_empty || one.if_unused => Err(unsupported(
+        Op::RemoveQueue(one) if one.if_empty || one.if_unused => Err(unsupported_error(
             "queue",
             "conditional deletion, since no partition sees all messages and consumers",
         )),
@@ -223,7 +223,7 @@ fn check_partitionable<S: Store>(
 ) -> Result<(), Stop> {
     for sub in &definition.subs {
         if sub.settings.order() == Order::Total {
-            return Err(unsupported(
+            return Err(unsupported_error(
                 "order",
                 "total order, since its partitions are independent; use key",
             )
@@ -231,7 +231,7 @@ fn check_partitionable<S: Store>(
         }
         if sub.options.rate != 0 || sub.options.max_concurrency != 0 {
             let what = "rate or concurrency limits, since each partition would apply them alone";
-            return Err(unsupported("limits", what).into());
+            return Err(unsupported_error("limits", what).into());
         }
     }
     // Options not listed here are allowed: they apply when a message is published, in partition 0.
@@ -251,7 +251,7 @@ fn check_partitionable<S: Store>(
     {
         let what = "AMQP options such as auto-delete, expiry, a single active consumer, a length limit or a \
                     dead-letter exchange; use its own settings and a forward rule";
-        return Err(unsupported("options", what).into());
+        return Err(unsupported_error("options", what).into());
     }
     for sub in tx.queue(id)?.subs.clone() {
         if tx.sub(SubId { queue: id, sub })?.exclusive {
@@ -262,13 +262,13 @@ fn check_partitionable<S: Store>(
 }
 
 pub(crate) fn exclusive_unsupported() -> Refusal {
-    unsupported(
+    unsupported_error(
         "role",
         "an exclusive consumer, since each partition has its own sessions",
     )
 }
 
-fn unsupported(field: &'static str, what: &str) -> Refusal {
+fn unsupported_error(field: &'static str, what: &str) -> Refusal {
     Refusal::Invalid {
         field,
         problem: format!("a partitioned queue does not support {what}").into(),
@@ -294,13 +294,13 @@ pub(crate) fn send<S: Store>(
             definition.lost_below = numbers_from;
         }
     }
-    let number = send_to(tx, id, namespace, 0, &definition, targets_end)?;
+    let number = send_definition_to(tx, id, namespace, 0, &definition, targets_end)?;
     definitions::set_definition_number(tx, id, &definition.name, number)
 }
 
 /// Puts a queue's definition (settings and subscriptions) in the outbox from the partition `source`
 /// to another, and returns its relay number.
-pub(crate) fn send_to<S: Store>(
+pub(crate) fn send_definition_to<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     namespace: &str,

@@ -72,7 +72,7 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     } else {
         Placing::Arrived
     };
-    if let Some(reply) = overtake::refuse_outdated(command, &before) {
+    if let Some(reply) = overtake::refuse_outdated_relay(command, &before) {
         return Ok(reply);
     }
     if command.overtakes {

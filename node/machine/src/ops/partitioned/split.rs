@@ -153,7 +153,7 @@ pub(crate) fn plan<S: Store>(
         messages.plain(tx)?
     };
     for (target, some) in numbers {
-        let mut parcel = parcel_of(Messages { bytes, ..messages });
+        let mut parcel = build_parcel(Messages { bytes, ..messages });
         if some.len() < homes.len() {
             (parcel.lengths, parcel.messages, parcel.attributes) =
                 messages.select(bytes, &some, &offsets);
@@ -204,7 +204,7 @@ pub(crate) fn plan<S: Store>(
     Ok(Some(split))
 }
 
-fn parcel_of(messages: Messages<'_>) -> Parcel {
+fn build_parcel(messages: Messages<'_>) -> Parcel {
     let Messages {
         lengths,
         bytes,
@@ -281,7 +281,7 @@ pub(crate) fn relay_to_partition_zero<S: Store>(
     queue: &str,
     messages: Messages<'_>,
 ) -> Result<(), Stop> {
-    let parcel = parcel_of(Messages {
+    let parcel = build_parcel(Messages {
         bytes: &messages.plain(tx)?,
         ..messages
     });
@@ -377,7 +377,7 @@ pub(crate) fn relay_batch<S: Store>(
 }
 
 /// The queues that a subject is routed to, each with its id if this partition has it.
-pub(crate) fn routed_to<S: Store>(
+pub(crate) fn queues_for_subject<S: Store>(
     tx: &Tx<'_, S>,
     id: u32,
     command: &Transact,
@@ -408,7 +408,7 @@ pub(crate) fn routed_to<S: Store>(
 
 /// Refuses a transaction that uses partition-local KV keys together with a lease, if the lease's
 /// queue has a different partition count from the one that those keys are spread over.
-pub(crate) fn check_keys<S: Store>(
+pub(crate) fn check_local_key_access<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     command: &Transact,

@@ -154,9 +154,9 @@ impl<'a> Messages<'a> {
             .into());
         }
         if row.workflow.is_some() && !self.is_copy {
-            self.check_inputs()?;
+            self.check_workflow_input_sizes()?;
             if let Some(Partitioning { count, own, .. }) = row.partitioning {
-                self.check_partitions(count, is_chosen.then_some(own))?;
+                self.check_workflow_partitions(count, is_chosen.then_some(own))?;
             }
         }
         // A compacted log accepts a forwarded copy without a key. That copy is never compacted, but
@@ -176,7 +176,7 @@ impl<'a> Messages<'a> {
 
     /// Refuses a workflow run that is sent to a partition other than its key's. Runs with the same
     /// key could otherwise execute concurrently.
-    fn check_partitions(&self, count: u32, chosen: Option<u32>) -> Result<(), Refusal> {
+    fn check_workflow_partitions(&self, count: u32, chosen: Option<u32>) -> Result<(), Refusal> {
         let is_misplaced = |message: Message| {
             let given = chosen.or(message.partition);
             given
@@ -192,7 +192,7 @@ impl<'a> Messages<'a> {
         }
     }
 
-    fn check_inputs(&self) -> Result<(), Refusal> {
+    fn check_workflow_input_sizes(&self) -> Result<(), Refusal> {
         if self.attributes & DELAYED != 0 {
             return Err(unsupported("delay_ms", "a delayed start; sleep in the run"));
         }

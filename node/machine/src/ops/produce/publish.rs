@@ -40,7 +40,7 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     if command.producer == 0 && command.epoch == 0 && command.first_seq == 0 {
         rules::check_batch(tx, id, &command.queue, command.rule)?;
         let positions = append::plan_or_defer(tx, id, all)?.execute(tx)?;
-        return Ok(reply(positions, tx.sent.span));
+        return Ok(build_reply(positions, tx.sent.span));
     }
     let known = check_session(tx, id.namespace, &command)?;
     let (mut positions, earlier) = read_receipts(tx, id, &command, known)?;
@@ -97,10 +97,10 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
         seq += count;
     }
     drop_receipts(tx, command.producer, acked_seq)?;
-    Ok(reply(positions, Span::join(earlier, tx.sent.span)))
+    Ok(build_reply(positions, Span::join(earlier, tx.sent.span)))
 }
 
-fn reply(positions: Vec<PositionRun>, transit: Option<Span>) -> Reply {
+fn build_reply(positions: Vec<PositionRun>, transit: Option<Span>) -> Reply {
     match transit {
         Some(transit) => Reply::Relaying { positions, transit },
         None => Reply::Published { positions },

@@ -30,7 +30,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         if routes::of(&tx.rows, id)? != command.routes {
             return Err(Refusal::QueueExists(command.name.clone()).into());
         }
-        return match_existing(tx, id, command, queue_settings, resolved, filter);
+        return check_same_settings(tx, id, command, queue_settings, resolved, filter);
     }
     forward::check_targets(tx, namespace, &command.forward)?;
     if queue_settings.rule() != 0 {
@@ -108,7 +108,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
 }
 
 /// Handles a repeated creation, which succeeds only if the existing queue has the same settings.
-fn match_existing<S: Store>(
+fn check_same_settings<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     command: &CreateQueue,

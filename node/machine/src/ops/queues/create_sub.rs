@@ -143,7 +143,7 @@ pub(crate) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), 
 /// Resolves the start of a subscription that partition 0 created at the time `start.at`. If the
 /// definition arrives late, `latest` becomes that time, so as not to skip the messages published
 /// since. Otherwise `latest` is kept, because the shards' clocks differ and a time is less exact.
-pub(crate) fn relayed_start<S: Store>(
+pub(crate) fn resolve_relayed_start<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     start: Start,

@@ -27,7 +27,7 @@ pub(crate) fn remove_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveQueue) 
     let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
     let queue = tx.queue(id)?.clone();
     let mut has_consumers = false;
-    let mut has_messages = outbox::has_outbound(tx, id)?;
+    let mut has_messages = outbox::has_pending_copies(tx, id)?;
     for sub in &queue.subs {
         let sub = tx.sub(SubId {
             queue: id,

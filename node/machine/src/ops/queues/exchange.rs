@@ -35,7 +35,7 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
             )?;
         }
     } else {
-        check_below(
+        check_below_limit(
             "exchanges in a namespace",
             tx.namespace(namespace)?.exchanges,
             EXCHANGES_MAX,
@@ -180,11 +180,11 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             ),
         ] {
             let count = counts::of(tx, &prefix)?;
-            check_below(what, count, exchanges::binding_limit(tx.version, limit))?;
+            check_below_limit(what, count, exchanges::binding_limit(tx.version, limit))?;
             counted.push((prefix, count));
         }
         if cascades {
-            check_below(
+            check_below_limit(
                 "bindings to auto-delete exchanges",
                 tx.namespace(namespace)?.cascading,
                 BINDINGS_MAX,
@@ -261,7 +261,7 @@ fn charge_topology_bytes<S: Store>(
     Ok(bytes)
 }
 
-fn check_below(what: &'static str, count: u64, limit: u64) -> Result<(), Stop> {
+fn check_below_limit(what: &'static str, count: u64, limit: u64) -> Result<(), Stop> {
     if count < limit {
         Ok(())
     } else {

@@ -96,7 +96,7 @@ pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         } else {
             Some(Key::read(&progress)?)
         };
-        if sweep_one(tx, &row, &mut at, until)? {
+        if sweep_garbage_item(tx, &row, &mut at, until)? {
             tx.rows.remove(&garbage, &progress)?;
         } else if let Some(at) = at {
             tx.rows
@@ -108,7 +108,7 @@ pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
 
 /// Performs one pending garbage collection task: deletes the data that `row` refers to, from the
 /// key `at` on. Returns true if nothing is left.
-fn sweep_one<S: Store>(
+fn sweep_garbage_item<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
     at: &mut Option<Key>,
@@ -202,7 +202,7 @@ fn sweep_range<S: Store>(
         }
         if row.first() == Some(&(Table::Run as u8)) {
             let sub = Fields::of(&row[..row.len().saturating_sub(8)]).sub()?;
-            delete_index(tx, sub, &Run::decode(&row, value)?)?;
+            delete_range_timer(tx, sub, &Run::decode(&row, value)?)?;
         } else if row.first() == Some(&(Table::Chunk as u8)) {
             let queue = Fields::of(&row[..row.len().saturating_sub(8)]).queue()?;
             let chunk = Chunk::decode(&row, value)?;
@@ -226,7 +226,11 @@ fn sweep_range<S: Store>(
 
 /// Removes the timer of a range of messages. Deleting the queue's keys by prefix misses it, because
 /// its key does not start with the queue. It is already gone if it has fired.
-fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
+fn delete_range_timer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+) -> Result<(), StoreError> {
     for index in runs::index_keys(sub, run, false).into_iter().flatten() {
         if index[0] == Table::Deadline as u8 {
             tx.rows.delete(&index)?;

@@ -171,7 +171,7 @@ fn delete_unused<S: Store>(
     id: QueueId,
     row: Options,
 ) -> Result<(), StoreError> {
-    match outbox::has_outbound(tx, id)? {
+    match outbox::has_pending_copies(tx, id)? {
         true => expire_after(tx, id, row, DELETION_RETRY_MS),
         false => delete(tx, id, Name::stored(&row.name)?),
     }

@@ -66,7 +66,7 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let mut subs = Vec::new();
     let mut left = PURGE_HELD_MAX;
     for (name, sub) in lookup::subs(&tx.rows, queue)? {
-        subs.push((name, sub, leased_runs(tx, sub, &mut left)?));
+        subs.push((name, sub, leased_ranges(tx, sub, &mut left)?));
     }
     let may_have_waiters = tx.version >= crate::versions::JOINS;
     let row = tx.queue(queue)?;
@@ -94,7 +94,11 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
 /// Returns a subscription's ranges of leased messages, which a purge keeps. They must all be
 /// carried over in this Raft entry, because their holders may settle them at any time. So their
 /// cost is subtracted from the budget `left`, and the purge is refused if that runs out.
-fn leased_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Vec<Run>, Stop> {
+fn leased_ranges<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    left: &mut u64,
+) -> Result<Vec<Run>, Stop> {
     let sub = *tx.sub(id)?;
     let mut found = Vec::new();
     if sub.leased == 0 {

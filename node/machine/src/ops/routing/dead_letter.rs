@@ -100,7 +100,7 @@ pub(crate) fn publish<S: Store>(
     let working = unvisited_targets(working.iter().map(|(queue, _)| queue.clone()), &visited);
     let stopped = unvisited_targets(stopped, &visited);
     let fresh = working.len() + stopped.len();
-    let like = fan_out::template_for(of, number);
+    let like = fan_out::fan_out_template(of, number);
     let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh)?;
     let sent = start_fan_out(tx, &mut copies, &like, &working, until)?;
     if !stopped.is_empty() && !planted(Bug::StoppedBindingSkipped) {

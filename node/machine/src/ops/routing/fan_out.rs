@@ -36,7 +36,7 @@ pub(crate) fn publish_template(namespace: u32) -> Unsent {
 
 /// Starts a pending fan-out for the message at index `number` in `of`. The result has the same
 /// source, but no target queues yet.
-pub(crate) fn template_for(of: &Unsent, number: usize) -> Unsent {
+pub(crate) fn fan_out_template(of: &Unsent, number: usize) -> Unsent {
     let Unsent {
         namespace,
         queue,
@@ -108,7 +108,7 @@ pub(crate) fn resume<S: Store>(
     if of.only.is_empty() {
         return store_or_move_to_outbox(tx, copies, of, target);
     }
-    if let Some(class) = waiting_class(tx, copies, of)? {
+    if let Some(class) = find_blocked_routing_class(tx, copies, of)? {
         return Ok(Sent::Aside(Blocked::Unspecified, class));
     }
     if let Some(copy) = copies.messages().next().filter(|_| of.stopped) {
@@ -165,11 +165,14 @@ pub(crate) fn store_or_move_to_outbox<S: Store>(
     let mut own = Unsent {
         queue,
         only: name.clone(),
-        ..template_for(of, 0)
+        ..fan_out_template(of, 0)
     };
     let mut rest = &numbers[..];
     let mut sent = Sent::Blocked(Blocked::NoQueue);
-    if of.stopped || outbox::exists(tx, &own)? || waiting_class(tx, copies, &own)?.is_some() {
+    if of.stopped
+        || outbox::exists(tx, &own)?
+        || find_blocked_routing_class(tx, copies, &own)?.is_some()
+    {
         sent = Sent::Blocked(Blocked::Unspecified);
     } else if let Some(id) = id {
         let together = rest.len() > 1 && copies.can_share_chunk(rest);
@@ -210,7 +213,7 @@ pub(crate) fn store_or_move_to_outbox<S: Store>(
 
 /// Finds earlier dead letters with the same routing keys that wait for a binding's owner to regain
 /// permission. Returns the class (group of routing keys) of their outbox, if any.
-fn waiting_class<S: Store>(
+fn find_blocked_routing_class<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &Copies,
     of: &Unsent,

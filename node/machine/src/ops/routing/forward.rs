@@ -101,7 +101,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         Some(step) if copies > 0 => (step.first, step.end) = (postponed, copies),
         _ => tx.steps.truncate(begun), // only leftover bodies were pending
     }
-    store_remaining(tx, copier.fresh)?;
+    store_remaining_unsent(tx, copier.fresh)?;
     delete_kept_bodies(tx, until)
 }
 
@@ -124,7 +124,7 @@ fn oldest_unsent_row(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreErro
 
 /// Stores the messages that still await forwarding, for later Raft entries, behind those already
 /// waiting. Before version 6, copies beyond a limit are dropped.
-fn store_remaining<S: Store>(
+fn store_remaining_unsent<S: Store>(
     tx: &mut Tx<'_, S>,
     fresh: VecDeque<Unsent>,
 ) -> Result<(), StoreError> {
@@ -254,7 +254,7 @@ impl Copier {
         if of.dead_letter.is_none() && !permits(tx, &of.to)? {
             return Ok(Sent::Blocked(Blocked::NotPermitted));
         }
-        let message = self.read(tx, of, number)?;
+        let message = self.read_message(tx, of, number)?;
         // Let the copy exceed the quota. Otherwise it would wait for compaction to free space,
         // while compaction waits for the copy.
         tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
@@ -267,7 +267,7 @@ impl Copier {
         Ok(sent)
     }
 
-    fn read<S: Store>(
+    fn read_message<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
         of: &Unsent,

@@ -72,7 +72,7 @@ fn drain<S: Store>(
     {
         let of: Unsent = row::decode(&place, value)?;
         let mut done = 0;
-        let (is_abandoned, successor) = source_status(tx, &of)?;
+        let (is_abandoned, successor) = purge_status_and_owner(tx, &of)?;
         let has_waited = of.class.is_some() || key::last_u64(&place)? < outbox.waited_below;
         while done < of.count() && may_continue(tx, blocked) {
             tx.steps[step].end += 1;
@@ -97,7 +97,7 @@ fn drain<S: Store>(
 /// Returns whether the pending copies were discarded by a purge or deletion of their source queue,
 /// and the user who now owns their forward rule. That user can stand in for a deleted owner, whose
 /// copies would otherwise wait forever.
-fn source_status<S: Store>(
+fn purge_status_and_owner<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
 ) -> Result<(bool, Option<Owner>), StoreError> {

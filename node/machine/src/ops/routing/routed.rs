@@ -89,7 +89,7 @@ pub(crate) fn publish<S: Store>(
         }
     }
     for ((name, id), some) in &queues {
-        rules::check_routed(tx, command, *id, name, some.iter().map(|at| before + at))?;
+        rules::check_routed_schema(tx, command, *id, name, some.iter().map(|at| before + at))?;
     }
     // Partitioned queues go first and are never left to later Raft entries, because the reply has
     // to name the messages that are relayed to other partitions.

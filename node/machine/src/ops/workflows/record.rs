@@ -76,7 +76,7 @@ pub(in crate::ops) fn record<S: Store>(
     }
     let has_unseen = done.first > record.seen && !planted(Bug::SuspendIgnoresSeen);
     if let Some((outcome, delay_ms)) = apply_next_state(tx, journal, record, has_unseen)? {
-        settle(tx, id, lease, record, outcome, delay_ms)?;
+        settle_run_lease(tx, id, lease, record, outcome, delay_ms)?;
     }
     let caller = RunRef {
         namespace: bind(namespace, split(namespace).1.unwrap_or(0)),
@@ -267,7 +267,7 @@ fn restart<S: Store>(
     cleanup::schedule(tx, journal.id, 0)
 }
 
-fn settle<S: Store>(
+fn settle_run_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: RunId,
     lease: Lease,

@@ -137,7 +137,7 @@ pub(in crate::ops) fn publish<S: Store>(
         (None, AddressKind::Signal) => {
             store_stray_signal(tx, queue, signal, &address.run).map(|()| true)?
         }
-        (Some(run), _) => send_command(tx, run, name, address, can_refuse)?,
+        (Some(run), _) => cancel_or_resume_run(tx, run, name, address, can_refuse)?,
         (None, _) => false,
     };
     Ok(vec![PositionRun {
@@ -164,12 +164,12 @@ pub(in crate::ops) fn may_overtake<S: Store>(
     let Some(run) = journal::find(&tx.rows, queue, &workflow, cursor, &address.run)? else {
         return Ok(false);
     };
-    Ok(journal::is_unfinished(&tx.rows, run, cursor)? && is_addressee(tx, run, address)?)
+    Ok(journal::is_unfinished(&tx.rows, run, cursor)? && is_addressed_to_run(tx, run, address)?)
 }
 
 /// Whether the signal, cancel or resume in `address` applies to `run`. A parent cancels only its
 /// own child, and not another run with the same id.
-fn is_addressee<S: Store>(
+fn is_addressed_to_run<S: Store>(
     tx: &Tx<'_, S>,
     run: RunId,
     address: &Address,
@@ -235,7 +235,7 @@ fn run_finished_error(header: &Journal, state: RunState) -> Stop {
     Refusal::RunFinished { id, state }.into()
 }
 
-fn check_quota<S: Store>(
+fn check_signal_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     signal: &Entry,
@@ -278,7 +278,7 @@ fn send_signal<S: Store>(
     // can fill the quota, and each may need a signal to finish.
     let may_be_awaited = header.is_some_and(|it| it.records > 0 && it.unread == 0);
     if !may_be_awaited || signal.size() > SIGNAL_RESERVE_BYTES {
-        check_quota(tx, run.queue, &signal, !can_refuse)?;
+        check_signal_quota(tx, run.queue, &signal, !can_refuse)?;
     }
     let mut journal = OpenJournal::of(tx, run)?;
     journal.remember_signal(tx, &signal.id)?;
@@ -315,7 +315,7 @@ fn store_stray_signal<S: Store>(
         argument: run.into(),
         ..signal
     };
-    check_quota(tx, queue, &signal, true)?;
+    check_signal_quota(tx, queue, &signal, true)?;
     let id = RunId {
         queue,
         position: STRAY_POSITION,
@@ -351,7 +351,7 @@ fn store_stray_signal<S: Store>(
 }
 
 /// Cancels or resumes a workflow run. Returns false if that changes nothing.
-fn send_command<S: Store>(
+fn cancel_or_resume_run<S: Store>(
     tx: &mut Tx<'_, S>,
     run: RunId,
     workflow: &str,
@@ -367,7 +367,7 @@ fn send_command<S: Store>(
         None => {}
     }
     let sub = sub_of(run.queue);
-    if !is_addressee(tx, run, address)? {
+    if !is_addressed_to_run(tx, run, address)? {
         return Ok(false);
     }
     let message = runs::at(&tx.rows, sub, run.position)?;
