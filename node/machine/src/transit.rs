@@ -237,7 +237,10 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
             && queue.queue != 0
             && tx.find_queue(queue)?.is_none()
         {
-            outcomes::on_loss(tx, outcomes::address_of(&step, outbox.source, namespace))?;
+            outcomes::report_step_missing(
+                tx,
+                outcomes::address_of(&step, outbox.source, namespace),
+            )?;
         }
         shared::release(tx, namespace, stored.shared)?;
     }

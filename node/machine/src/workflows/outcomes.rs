@@ -226,7 +226,7 @@ pub(crate) fn on_completion<S: Store>(
             // The step's handler is still running and may succeed, so report the step as missing
             // instead of failed.
             Why::Cancelled | Why::Dropped if is_being_handled => {
-                on_loss(tx, address)?;
+                report_step_missing(tx, address)?;
                 continue;
             }
             Why::Skipped => "was skipped by its subscription",
@@ -251,7 +251,7 @@ pub(crate) fn on_completion<S: Store>(
 
 /// Tells a workflow run that the message of one of its steps, or the subscription that should
 /// handle it, no longer exists.
-pub(crate) fn on_loss<S: Store>(
+pub(crate) fn report_step_missing<S: Store>(
     tx: &mut Tx<'_, S>,
     mut address: ReturnAddress,
 ) -> Result<(), StoreError> {

@@ -210,7 +210,10 @@ fn sweep_range<S: Store>(
         } else if row.first() == Some(&(Table::Failures as u8)) {
             crate::subs::failures::update_byte_count(tx, &row, &value, u64::saturating_sub)?;
         } else if row.first() == Some(&(Table::ReturnAddress as u8)) {
-            crate::workflows::outcomes::on_loss(tx, crate::tables::row::decode(&row, value)?)?;
+            crate::workflows::outcomes::report_step_missing(
+                tx,
+                crate::tables::row::decode(&row, value)?,
+            )?;
         } else if let Some(queue) = key::queue_of_appender(&row) {
             crate::ops::produce::log_append::free_quota(
                 tx,

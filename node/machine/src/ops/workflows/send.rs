@@ -194,7 +194,7 @@ fn publish_step<S: Store>(
     messages.check_attributes(tx, queue)?;
     let sub = match lookup::sub(&tx.rows, queue, &step.subscription) {
         Err(Stop::Refused(_)) if messages.is_copy => {
-            outcomes::on_loss(tx, address)?;
+            outcomes::report_step_missing(tx, address)?;
             return Ok(Vec::new());
         }
         found => found?,
