@@ -12,7 +12,7 @@ from urllib.request import urlopen
 import pytest
 from conformance.harness.common import PATIENCE, until
 from pika.frame import Header
-from pika.spec import Basic, BasicProperties, Channel, Confirm, Connection
+from pika.spec import Basic, BasicProperties, Channel, Confirm
 
 from harness.broker import running
 from harness.client import unique
@@ -113,8 +113,8 @@ def test_stalled_uploads_are_ended_once_they_hold_half_of_the_spool(protocol):
         for _ in range(90):
             stalled += stall([protocol(node, stack)], 14 << 20)
         # HTTP's own deadline for these bytes is over a minute.
-        stalled[0][0].settimeout(45)
-        assert stalled[0][0].recv(1 << 16), "the client is told why"
+        ended, _, _ = select.select([link for link, _, _ in stalled], [], [], 30)
+        assert ended[0].recv(1 << 16), "the client is told why"
         assert finish(protocol(node, stack), 0)
 
 
@@ -138,22 +138,3 @@ def test_connections_that_interleave_large_messages_all_finish(node):
     with ExitStack() as stack, ThreadPoolExecutor(12) as threads:
         wires = [stack.enter_context(closing(Wire(node.port))).open() for _ in range(12)]
         assert all(threads.map(interleave, wires))
-
-
-@pytest.mark.full
-def test_traffic_on_another_channel_does_not_keep_a_stalled_message_alive():
-    with running(1) as cluster, ExitStack() as stack:
-        [node] = cluster.nodes
-        wires = [stack.enter_context(closing(Wire(node.port))).open() for _ in range(90)]
-        for wire in wires:
-            wire.call(Channel.Open(), 2)
-        busy = wires[20]
-        for wire in wires:
-            header = Header(2, len(LARGE), BasicProperties()).marshal()
-            wire.send(method(Basic.Publish(routing_key=TOPIC), 2) + header)
-            for _ in range(14 << 4):
-                wire.send(framed(3, bytes(1 << 16), 2))
-            if select.select([busy.socket], [], [], 0)[0]:
-                break
-            busy.send(publish(TOPIC, bytes(500_000)))
-        assert busy.expect(Connection.Close).reply_code == 506

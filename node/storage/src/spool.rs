@@ -9,6 +9,10 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
+/// Disk space is freed in aligned groups of this many blocks. Freeing single blocks could take
+/// minutes, and would delay all other reads and writes.
+const HOLE_BLOCKS: u32 = 1024;
+
 /// A temporary file that stores many growing byte strings in fixed-size blocks. All methods do
 /// blocking I/O.
 pub struct SpoolFile {
@@ -94,7 +98,13 @@ impl SpoolFile {
         let Some(file) = &self.file else {
             return Ok(());
         };
-        for (offset, bytes) in extents(&blocks, self.block_bytes) {
+        let touched = BTreeSet::from_iter(blocks.iter().map(|block| block / HOLE_BLOCKS));
+        let is_free = |hole: &u32| {
+            let blocks = hole * HOLE_BLOCKS..(hole + 1) * HOLE_BLOCKS;
+            self.free.range(blocks).count() == HOLE_BLOCKS as usize
+        };
+        let holes = Vec::from_iter(touched.into_iter().filter(is_free));
+        for (offset, bytes) in extents(&holes, HOLE_BLOCKS as usize * self.block_bytes) {
             punch_hole(file, offset, bytes as u64);
         }
         if self.end < old_end {
@@ -139,7 +149,7 @@ mod tests {
         use std::os::unix::fs::MetadataExt as _;
         let directory = tempfile::tempdir().unwrap();
         let mut spool = SpoolFile::new(directory.path().into(), 4096);
-        spool.append(1, &vec![1; 16 << 20]).unwrap();
+        spool.append(1, &vec![1; 32 << 20]).unwrap();
         spool.append(2, &[2; 4096]).unwrap();
         spool.remove(1).unwrap();
         let sectors = spool.file.unwrap().metadata().unwrap().blocks();

@@ -21,15 +21,16 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::Permit;
-use space::SHORT_BYTES_MAX;
+use space::{SHORT_BYTES_MAX, SMALL_BYTES_MAX};
 
 /// While space is scarce, an upload may fall this far behind [`BYTES_PER_SECOND_MIN`].
 const LAG_MAX: Duration = Duration::from_secs(3);
 const BYTES_PER_SECOND_MIN: u32 = 256 << 10;
+/// How soon a sender must continue after the node has made it wait. A live sender's bytes are in
+/// the socket by then, and a stalled one must not get another [`LAG_MAX`] while others wait.
+const RESUME_TIME: Duration = Duration::from_millis(500);
 /// The size of a read whose bytes go to the spool.
 const SPOOL_READ_BYTES: usize = 32 << 10;
-/// The last bytes of a message up to this size need no space, since it is finished at once.
-const SMALL_BYTES_MAX: usize = 64 << 10;
 /// How often to check whether space has become scarce, or the spool has space again.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -177,8 +178,11 @@ impl Upload {
     }
 
     /// Does not count the time since `began` against the sender, since the node has read nothing.
+    /// After a long wait, only a moment is left.
     pub fn excuse(&mut self, began: Instant) {
-        self.postpone_deadline(began.elapsed());
+        let postponed = self.deadline + began.elapsed();
+        let resumed = Instant::now() + RESUME_TIME;
+        self.deadline = self.deadline.max(postponed.min(resumed));
     }
 
     /// Returns the complete message. The caller must hold the memory for it.
@@ -200,13 +204,10 @@ impl Upload {
         self.spooled.as_ref().map_or(0, |it| it.disk.bytes)
     }
 
-    fn postpone_deadline_for(&mut self, arrived_bytes: usize) {
-        self.postpone_deadline(Duration::from_secs(arrived_bytes as u64) / BYTES_PER_SECOND_MIN);
-    }
-
     /// A fast start earns no time for a later stall.
-    fn postpone_deadline(&mut self, by: Duration) {
-        self.deadline = (self.deadline + by).min(Instant::now() + LAG_MAX);
+    fn postpone_deadline_for(&mut self, arrived_bytes: usize) {
+        let earned = Duration::from_secs(arrived_bytes as u64) / BYTES_PER_SECOND_MIN;
+        self.deadline = (self.deadline + earned).min(Instant::now() + LAG_MAX);
     }
 
     /// Whether the buffer may keep `more` bytes. Takes the memory for them if it is free.
@@ -219,6 +220,7 @@ impl Upload {
             return false;
         }
         let capacity = match self.size {
+            // The caller finishes it at once, and takes its own permit.
             Size::Exactly(bytes) if bytes == needed && bytes <= SMALL_BYTES_MAX => {
                 self.buffer.reserve_exact(more);
                 return true;

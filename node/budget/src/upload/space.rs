@@ -9,7 +9,9 @@ use super::UploadError;
 use crate::{Budget, Permit, Share};
 
 const MIB: usize = 1 << 20;
-/// Uploads up to this size have their own memory, so that long ones do not push them to disk.
+/// Each size class has its own memory, so that larger uploads do not displace smaller ones.
+pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
+/// The limit of the second size class.
 pub(super) const SHORT_BYTES_MAX: usize = MIB;
 const SPOOL_BYTES_MAX: usize = 2048 * MIB;
 
@@ -36,6 +38,7 @@ pub trait Spool: Send + Sync {
 pub struct Uploads(Arc<Space>);
 
 struct Space {
+    small: Budget,
     short: Budget,
     long: Budget,
     disk: Budget,
@@ -58,6 +61,7 @@ impl Default for Uploads {
 impl Uploads {
     pub(super) fn new(short_bytes: usize, long_bytes: usize) -> Self {
         Self(Arc::new(Space {
+            small: Budget::new(short_bytes),
             short: Budget::new(short_bytes),
             long: Budget::new(long_bytes),
             disk: Budget::new(0),
@@ -99,10 +103,11 @@ impl UploadShare {
 
     /// The budget for a reservation of this size.
     pub(super) fn memory_for(&self, bytes: usize) -> Share {
-        match bytes <= SHORT_BYTES_MAX {
-            true => self.share_of(&self.space.short),
-            false => self.share_of(&self.space.long),
-        }
+        self.share_of(match bytes {
+            0..=SMALL_BYTES_MAX => &self.space.small,
+            _ if bytes <= SHORT_BYTES_MAX => &self.space.short,
+            _ => &self.space.long,
+        })
     }
 
     /// The spool's budget, limited to half of the disk space that would be free without it.
@@ -121,9 +126,11 @@ impl UploadShare {
 
     /// Whether the owner holds as much of the spool as is free, or an upload has found it full.
     pub(super) fn is_spool_scarce(&self) -> bool {
-        let Space { short, long, .. } = &*self.space;
+        let Space {
+            small, short, long, ..
+        } = &*self.space;
         self.current_disk_share().holds_most()
-            || [short, long]
+            || [small, short, long]
                 .iter()
                 .any(|it| self.share_of(it).is_contended())
     }

@@ -99,7 +99,7 @@ async fn a_slow_upload_is_ended_only_while_its_own_owner_holds_most_of_the_spool
     assert!(slow[1].unless_overdue(minute).await.is_ok());
 }
 
-/// Sends a message of 2 MiB at 6 MiB/s.
+/// Sends a message at 6 MiB/s.
 async fn send(share: &UploadShare, sent: &[u8]) -> Result<Vec<u8>, UploadError> {
     let mut upload = share.begin(Size::Exactly(sent.len()));
     for part in sent.chunks(60_000) {
@@ -135,6 +135,29 @@ async fn without_disk_space_a_slow_upload_is_ended_only_when_another_waits_for_i
     assert!(poll!(&mut waiting).is_pending() && slow.is_overdue());
     drop(slow);
     assert!(waiting.await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_stalled_while_it_waited_is_ended_soon_and_delays_no_small_message() {
+    let share = Uploads::new(MIB, 3 * MIB).share("a");
+    let stall = async || {
+        let mut upload = share.begin(Size::Exactly(MIB / 2));
+        upload.append(&[0; BLOCK_BYTES]).await.unwrap();
+        let _ = upload.unless_overdue(std::future::pending::<()>()).await;
+    };
+    let began = Instant::now();
+    let honest = async {
+        let mut small = share.begin(Size::Exactly(20_000));
+        small.append(&[0; 10_000]).await.unwrap();
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        send(&share, &message(MIB / 2)).await.unwrap();
+    };
+    tokio::select! {
+        biased;
+        _ = futures::future::join_all((0..10).map(|_| stall())) => {}
+        () = honest => {}
+    }
+    assert!(began.elapsed() < 3 * LAG_MAX, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
