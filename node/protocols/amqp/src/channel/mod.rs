@@ -8,14 +8,16 @@ mod transaction;
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::time::Duration;
 
-use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm, tx};
+use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm, exchange, queue, tx};
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use consumers::Consumers;
 use publisher::{Outgoing, Publisher};
 pub(crate) use request::{Command, Request};
+use tokio::time::{Instant, sleep_until};
 use topology::Topology;
 use transaction::Transaction;
 
@@ -31,6 +33,18 @@ use crate::shared::ConnectionState;
 /// The response to a method, or `None` if the client asked for none.
 type Answer = Result<Option<AMQPClass>>;
 
+/// A deletion that has waited this long is dropped once its connection has ended.
+const ABANDONED_AFTER: Duration = Duration::from_secs(2);
+
+fn is_deletion(method: &AMQPClass) -> bool {
+    use {exchange::AMQPMethod as Exchange, queue::AMQPMethod as Queue};
+    matches!(
+        method,
+        AMQPClass::Queue(Queue::Delete(_) | Queue::Purge(_) | Queue::Unbind(_))
+            | AMQPClass::Exchange(Exchange::Delete(_) | Exchange::Unbind(_))
+    )
+}
+
 pub(crate) struct Channel {
     id: u16,
     shared: Arc<ConnectionState>,
@@ -40,6 +54,10 @@ pub(crate) struct Channel {
     transaction: Option<Transaction>,
     /// A method that is waiting for earlier publishes to be stored. It blocks later requests.
     next: Option<BoxFuture<'static, AMQPClass>>,
+    /// When the wait for the latest method began.
+    method_began: Instant,
+    /// Whether a method has outlasted the connection by waiting for the cluster.
+    is_abandoned: bool,
     is_close_requested: bool,
 }
 
@@ -56,6 +74,8 @@ impl Channel {
             consumers,
             transaction: None,
             next: None,
+            method_began: Instant::now(),
+            is_abandoned: false,
             is_close_requested: false,
         }
     }
@@ -112,11 +132,11 @@ impl Channel {
                 Some(method) = OptionFuture::from(self.next.as_mut()) => {
                     self.next = None;
                     let cause = method_ids(&method);
-                    let answer = Box::pin(self.handle_method(method))
+                    let answer = Box::pin(self.handle_unless_abandoned(method))
                         .await
                         .map_err(|why| why.caused_by(cause))?;
                     answer.inspect(|answer| shared.outbox.send(self.id, answer));
-                    let soonest = tick.deadline().min(tokio::time::Instant::now() + self.consumers.tick_interval());
+                    let soonest = tick.deadline().min(Instant::now() + self.consumers.tick_interval());
                     tick.as_mut().reset(soonest);
                 }
                 delivered = poll_fn(|cx| self.consumers.poll_deliver(cx)), if can_deliver => delivered?,
@@ -161,6 +181,7 @@ impl Channel {
                     .map_err(|why| why.caused_by(method))?;
             }
             Request::Call(method, turn) => {
+                self.method_began = Instant::now();
                 let hurry = self.shared.interrupt_publish_waits();
                 self.next = Some(Box::pin(async move {
                     let _held = (share, hurry);
@@ -174,6 +195,28 @@ impl Channel {
             Request::CloseOk => {}
         }
         Ok(())
+    }
+
+    /// Drops a deletion that still waits for the cluster after its client has left. The client may
+    /// have connected elsewhere, and be using the same names again.
+    async fn handle_unless_abandoned(&mut self, method: AMQPClass) -> Answer {
+        let shared = Arc::clone(&self.shared);
+        let late_at = self.method_began + ABANDONED_AFTER;
+        let was_abandoned = self.is_abandoned;
+        let abandoned = async {
+            shared.closing.cancelled().await;
+            if !was_abandoned && Instant::now() < late_at {
+                sleep_until(late_at).await;
+            }
+        };
+        let may_drop = is_deletion(&method);
+        let answer = tokio::select! {
+            biased;
+            () = abandoned, if may_drop => Ok(None),
+            answer = self.handle_method(method) => answer,
+        };
+        self.is_abandoned |= shared.closing.is_cancelled() && late_at <= Instant::now();
+        answer
     }
 
     async fn handle_method(&mut self, method: AMQPClass) -> Answer {
