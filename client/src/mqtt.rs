@@ -11,6 +11,9 @@ use crate::error::Error;
 use crate::message::{Encoder, Message};
 use crate::router::ATTEMPT_MAX;
 
+/// A delayed response makes a connection look older than it is, so one refusal is not final.
+const PROOF_ATTEMPTS: usize = 3;
+
 /// A topic filter that a session receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
@@ -125,7 +128,7 @@ impl Session {
         expiry_seconds: u32,
         will: Option<Will>,
     ) -> Result<Option<Opened>, Error> {
-        let request = v1::OpenMqttSessionRequest {
+        let mut request = v1::OpenMqttSessionRequest {
             clean_start,
             expiry_seconds,
             will: will.map(|will| v1::MqttWill {
@@ -136,7 +139,16 @@ impl Session {
             }),
             ..Default::default()
         };
-        let (event, hold) = self.hold(request, connected_at).await?;
+        let (mut event, mut hold) = self.hold(request.clone(), connected_at).await?;
+        // If the session was opened recently, the leader needs proof that this connection is newer.
+        for _ in 0..PROOF_ATTEMPTS {
+            if !event.lost {
+                break;
+            }
+            let age_ms = connected_at.elapsed().as_millis() as u64;
+            request.earliest_ms = event.now_ms.saturating_sub(age_ms);
+            (event, hold) = self.hold(request.clone(), connected_at).await?;
+        }
         let subscriptions = event.subscriptions.into_iter().map(|it| Subscription {
             filter: it.filter,
             options: it.options as u8,

@@ -11810,14 +11810,18 @@ pub struct OpenMqttSessionRequest {
     /// connection.
     #[prost(bool, tag = "6")]
     pub resume: bool,
-    /// How long ago the gateway received the client's CONNECT. It never takes the
-    /// session from a connection that is newer.
+    /// How long ago the gateway received the client's CONNECT.
     #[prost(uint64, tag = "7")]
     pub age_ms: u64,
+    /// The earliest time at which it may have received it, by the leader's clock;
+    /// 0 if unknown. The session is never taken from a connection that may be
+    /// newer, so a recently opened one needs this.
+    #[prost(uint64, tag = "8")]
+    pub earliest_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MqttSessionEvent {
-    /// The connection no longer holds the session. No other field is set.
+    /// The connection no longer holds the session. Only `now_ms` is set too.
     #[prost(bool, tag = "1")]
     pub lost: bool,
     /// The session existed before this connection.
@@ -11835,6 +11839,9 @@ pub struct MqttSessionEvent {
     /// second while it has any. No other field is set.
     #[prost(bool, tag = "6")]
     pub needs_consumer: bool,
+    /// With `lost`: the leader's clock, from which to compute `earliest_ms`.
+    #[prost(uint64, tag = "7")]
+    pub now_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseMqttSessionRequest {

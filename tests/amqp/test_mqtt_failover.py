@@ -12,11 +12,14 @@ from contextlib import closing, suppress
 import pytest
 from conformance.harness.common import PATIENCE, until
 from conformance.harness.queue import Queue
+from pika.exceptions import ConnectionClosedByBroker
+from pika.spec import Queue as QueueMethods
 
 from harness.broker import running
-from harness.client import Client, refused, unique
+from harness.client import Client, unique
 from harness.mqtt import Mqtt, letters
-from harness.mqtt_packets import PUBCOMP, PUBLISH, PUBREC, PUBREL, Message, encode_connect
+from harness.mqtt_packets import PUBCOMP, PUBLISH, PUBREC, PUBREL, Message, encode_connect, publish_head
+from harness.wire import Wire, method
 
 KEPT = {"clean": False, "session_expiry": 3600}
 
@@ -153,6 +156,29 @@ def test_a_connect_that_waited_on_a_frozen_node_does_not_clean_a_newer_session(t
     assert letters(mqtt(name, leader, **KEPT).receive()) == "a"
 
 
+def test_a_retained_message_behind_a_connect_that_waited_is_not_stored(trio):
+    leader = trio.leader()
+    with trio.without_quorum(leader), socket.create_connection(("127.0.0.1", leader.mqtt_port), 20) as old:
+        message = Message(unique(), b"old", retain=True)
+        old.sendall(encode_connect(unique(), 5) + publish_head(5, message) + message.payload)
+        assert old.recv(4) == b""
+    trio.heal()
+
+
+def test_a_deletion_whose_client_has_left_is_not_carried_out_after_an_outage(trio):
+    leader = trio.leader()
+    with closing(Client(leader.port)) as client, closing(Wire(leader.port)) as wire:
+        queue, old = client.queue(), wire.open().socket
+        with trio.without_quorum(leader):
+            # The leader accepts no more writes by then.
+            time.sleep(2)
+            old.sendall(method(QueueMethods.Delete(queue=queue)))
+            old.shutdown(socket.SHUT_WR)
+            assert old.recv(1) == b""
+        trio.heal()
+        assert client.exists(queue)
+
+
 @pytest.mark.full
 def test_connected_clients_keep_their_sessions_while_the_leader_has_no_majority(mqtt):
     with running(3) as cluster:
@@ -176,5 +202,5 @@ def test_an_amqp_connection_ends_if_its_exclusive_queue_expired_in_an_outage():
         client.channel.queue_declare("", exclusive=True)
         with cluster.without_quorum():
             time.sleep(70)
-        with refused(320, "expired"):
+        with pytest.raises(ConnectionClosedByBroker, match="320.*expired"):
             client.connection.sleep(PATIENCE)

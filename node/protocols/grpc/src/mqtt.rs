@@ -36,13 +36,20 @@ impl MqttSessions for Api {
             }),
             resume: request.resume,
             age_ms: request.age_ms,
+            earliest_ms: request.earliest_ms,
             transport,
         };
         let connection = connection_in(request.holder);
         let opened = self.0.open_mqtt_session(&context, &connection, open).await;
         Ok(Response::new(match opened.map_err(Failure::from)? {
             Some(opened) => session_events(opened),
-            None => stream::iter([Ok(session_lost_event())]).boxed(),
+            None => {
+                let event = v1::MqttSessionEvent {
+                    now_ms: self.0.mqtt_time_ms(&context),
+                    ..session_lost_event()
+                };
+                stream::iter([Ok(event)]).boxed()
+            }
         }))
     }
 

@@ -23,8 +23,9 @@ use crate::reader::{End, Reader};
 /// How long a connection keeps reading after another takes over its session, or when the node
 /// stops. Its client may have sent messages and `DISCONNECT` just before.
 const LAST_READ: Duration = Duration::from_millis(20);
-/// An unanswered `CONNECT` of this age is dropped once its socket is closed. A younger one is still
-/// served, because some clients publish and close without waiting for `CONNACK`.
+/// An unanswered `CONNECT` of this age is dropped if its socket is closed, or if a retained message
+/// follows it, which could replace a newer one. A younger `CONNECT` is always served, because some
+/// clients publish and close without waiting for `CONNACK`.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 /// How long the writer keeps its buffers without output.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
@@ -75,7 +76,7 @@ async fn open(
     let connected_at = gateway.pauses.earliest_arrival();
     let abandoned = async {
         sleep_until(connected_at + ABANDONED_AFTER).await;
-        reader.wait_until_closed().await;
+        reader.wait_for_close_or_retained().await;
     };
     tokio::select! {
         biased;

@@ -25,7 +25,11 @@ struct Ticks {
 impl Ticks {
     fn record(&mut self, now: Instant) {
         if now - self.latest > PAUSE_MIN {
-            self.pause = Some((self.latest, now));
+            // What piled up during an earlier pause may still be unread.
+            let earlier = self
+                .pause
+                .filter(|(_, ended)| self.latest - *ended < PAUSE_MIN);
+            self.pause = Some((earlier.map_or(self.latest, |(began, _)| began), now));
         }
         self.latest = now;
     }
@@ -59,5 +63,28 @@ impl Pauses {
             Some((began, ended)) if now - ended < PAUSE_MIN => began,
             _ => now,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_with_little_time_between_them_count_as_one() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut ticks = Ticks {
+            latest: start,
+            pause: None,
+        };
+        for ms in [500, 5500, 5510, 7500] {
+            ticks.record(at(ms));
+        }
+        assert_eq!(ticks.pause, Some((at(500), at(7500))));
+        for ms in [8000, 8500, 9000, 12_000] {
+            ticks.record(at(ms));
+        }
+        assert_eq!(ticks.pause, Some((at(9000), at(12_000))));
     }
 }

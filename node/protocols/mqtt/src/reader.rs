@@ -146,15 +146,30 @@ impl Reader {
         }
     }
 
-    /// Returns when the client has closed the connection. Its packets can still be read. Waits
-    /// forever behind more than a read buffer of them. Cancel safe.
-    pub(crate) async fn wait_until_closed(&mut self) {
-        while self.buffer.len() < READ_BYTES_MAX {
+    /// Returns when the client has closed the connection, or has sent a retained message. Its
+    /// packets can still be read. Looks no further than one read buffer. Cancel safe.
+    pub(crate) async fn wait_for_close_or_retained(&mut self) {
+        while !self.has_retained_publish() {
+            if self.buffer.len() >= READ_BYTES_MAX {
+                return std::future::pending().await;
+            }
             if let Err(End::Lost) = self.fill().await {
                 return;
             }
         }
-        std::future::pending().await
+    }
+
+    fn has_retained_publish(&self) -> bool {
+        let mut rest = &self.buffer[..];
+        while let Ok(Some(header)) = FixedHeader::parse(rest) {
+            if header.is_retained_publish() {
+                return true;
+            }
+            rest = rest
+                .get(header.bytes + header.remaining..)
+                .unwrap_or_default();
+        }
+        false
     }
 
     async fn header(&mut self) -> Result<FixedHeader, End> {

@@ -40,6 +40,9 @@ use session::Session;
 /// received.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The longest that a request may have been delayed between the gateway and the leader.
+const DELAY_MS_MAX: u64 = 30 * 60 * 1000;
+
 /// One connection of an MQTT client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Connection {
@@ -63,6 +66,9 @@ pub struct Open {
     pub resume: bool,
     /// How long ago the gateway received the client's `CONNECT`.
     pub age_ms: u64,
+    /// The earliest replicated time at which the `CONNECT` may have arrived; 0 if unknown. Unlike
+    /// the age, this stays correct if the request is delayed on its way.
+    pub earliest_ms: u64,
     /// The gateway's connection that carries the request.
     pub transport: Option<ConnectionId>,
 }
@@ -85,8 +91,8 @@ pub struct Opened {
 
 impl Service {
     /// Opens or takes over the client's session for this connection. Returns `None` if
-    /// `open.resume` is set and the connection has lost the session meanwhile, or if a newer
-    /// connection has opened it.
+    /// `open.resume` is set and the connection has lost the session meanwhile, or if a connection
+    /// that may be newer has opened it.
     ///
     /// # Errors
     /// See [`CommandError`]. The request may be repeated.
@@ -118,10 +124,14 @@ impl Service {
                 }
             }
             let connected_ms = served.shard.time.now_ms().saturating_sub(open.age_ms);
+            let earliest_ms = match open.earliest_ms {
+                0 => connected_ms.saturating_sub(DELAY_MS_MAX),
+                given => given,
+            };
             // A client that got no answer may have connected elsewhere and carried on. Its old
             // `CONNECT` must not clean that session, nor may its old packets be stored again.
             let is_outdated =
-                |row: &Row| row.connection != connection.number && row.connected_ms > connected_ms;
+                |row: &Row| row.connection != connection.number && row.connected_ms > earliest_ms;
             if !open.resume {
                 self.check_open(context, &open).await?;
                 let previous = served.mqtt_sessions.holder(&id);
@@ -161,6 +171,11 @@ impl Service {
                 hold: Hold::new(self, context, id, holder, (shares, listed)),
             }))
         })
+    }
+
+    /// The replicated time that [`Open::earliest_ms`] refers to; 0 if this node has no replica.
+    pub fn mqtt_time_ms(&self, context: &Context) -> u64 {
+        self.shard(context).map_or(0, |shard| shard.time.now_ms())
     }
 
     /// Records the end of a connection, unless another has taken its session.

@@ -86,7 +86,7 @@ pub(super) struct Row {
     /// open gets the same answer.
     #[prost(bool, tag = "8")]
     pub(super) was_present: bool,
-    /// When the gateway received the last connection's `CONNECT`, by replicated time.
+    /// The latest replicated time at which the last connection's `CONNECT` may have arrived.
     #[prost(uint64, tag = "9")]
     pub(super) connected_ms: u64,
 }

@@ -75,6 +75,10 @@ impl FixedHeader {
         self.first & 0xF0 == PUBLISH
     }
 
+    pub(crate) fn is_retained_publish(self) -> bool {
+        self.is_publish() && self.first & 1 != 0
+    }
+
     pub(crate) fn is_connect(self) -> bool {
         self.first == CONNECT
     }
