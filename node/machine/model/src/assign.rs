@@ -26,9 +26,8 @@ impl Queue {
 }
 
 impl Naive {
-    /// Recomputes each subscription's unused consumer credit. Call before a publish, because
-    /// messages that consumers would take at once do not count against the limits on ready
-    /// messages.
+    /// Recomputes each subscription's unused consumer credit. Call it before a publish. The limits
+    /// on ready messages exclude as many messages as this credit covers.
     pub(crate) fn update_free_credit(&mut self) {
         for queue in self
             .queues
@@ -47,11 +46,11 @@ impl Naive {
     }
 
     /// Assigns ready messages to consumers in every subscription. If the real state machine reports
-    /// that it stopped early, the model stops after the same number.
+    /// that it stopped early, the model stops after the same number of messages.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
-        // A subscription with unfinished assignment work, for which the real state machine reports
-        // nothing, assigned no messages in this entry.
+        // Start each subscription that still has messages to assign at a count of 0. The count
+        // stays 0 unless the real state machine reports assignments for that subscription.
         given.extend(
             self.unassigned
                 .iter()
@@ -96,8 +95,9 @@ impl Naive {
 }
 
 impl Sub {
-    /// The subscription's consumers, with their credit. A consumer has none while it is on standby,
-    /// or until it has been moved to the subscription's new state after a seek or purge.
+    /// The subscription's consumers, with their credit. A standby consumer has no credit. After a
+    /// seek or purge, neither does a consumer that has not moved to the subscription's new state
+    /// yet.
     fn consumer_credits(&self, all: &BTreeMap<u64, Consumer>) -> Vec<ConsumerCredit> {
         let own = || {
             all.iter()
@@ -138,7 +138,7 @@ impl Sub {
             return;
         }
         if self.order() == Order::Total {
-            // The single active consumer is the one that attached first, which has the lowest id.
+            // The single active consumer is the one that attached first, and so has the lowest id.
             let Some(active) = consumers.first() else {
                 return;
             };
@@ -180,8 +180,8 @@ impl Sub {
         }
     }
 
-    /// The first message that the rate and concurrency limits allow, and the next consumer in
-    /// round-robin order. Messages suspected of crashing consumers go first.
+    /// Picks the first message that the rate and concurrency limits allow, and pairs it with the
+    /// next consumer in round-robin order. Messages suspected of crashing consumers go first.
     fn next_within_limits(
         &self,
         sizes: &Sizes,
@@ -246,8 +246,8 @@ impl Sub {
         });
     }
 
-    /// Leases the first available message of a key to the consumer that already holds messages of
-    /// that key, for the first such consumer that is eligible.
+    /// Finds the first eligible consumer that holds a key with another available message, and
+    /// leases that message to it. Returns whether a message was leased.
     fn assign_from_held_key(
         &mut self,
         sizes: &Sizes,
@@ -318,7 +318,8 @@ impl Sub {
         Some((suspect, idle.0))
     }
 
-    /// The consumers with credit left, in round-robin order after the one served last.
+    /// The consumers with credit left, in round-robin order. The list starts after the consumer
+    /// that was served last.
     fn consumers_with_credit(
         &self,
         sizes: &Sizes,

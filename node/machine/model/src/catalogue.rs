@@ -36,7 +36,8 @@ impl Naive {
         }
     }
 
-    /// Applies a catalogue change. Only shard 0 accepts them, and not while it is recovering.
+    /// Applies a change to the catalogue (cluster metadata). Only shard 0 accepts such changes, and
+    /// only while it is not recovering.
     pub(crate) fn change_catalogue(
         &mut self,
         change: impl FnOnce(&mut Self) -> Outcome,

@@ -93,8 +93,8 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
             (19 | 20, _) => {}
-            // Unfinished background work on a consumer may outlive that consumer, and still makes a
-            // tick due.
+            // The real state machine may keep background work for a consumer that has ended. That
+            // work still makes a tick due.
             (1 | 2 | 8 | 9 | 10 | 14..=18, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
             // The model itself tracks the other background work: scans, detaches, assignments.
@@ -112,7 +112,8 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
         return check_equal("the next deadline of an import", &given, &None);
     }
     let expected = view::next_deadline(naive);
-    // After a shard split, the moved namespaces' timers and their cleanup may be due earlier.
+    // After a shard split, the real state machine's next tick may be earlier than the model's. It
+    // still has timers and cleanup work for the namespaces that moved away.
     if naive.splitting.has_departed_rows
         && given.unwrap_or(u64::MAX) <= expected.unwrap_or(u64::MAX)
     {
@@ -146,8 +147,8 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
             )),
         };
     }
-    // The state machine's next tick may be earlier than the model's: obsolete messages can be due
-    // for cleanup or expiry, and a retention timer can outlive its batch.
+    // The state machine's next tick may be earlier than the model's. Obsolete messages can be due
+    // for cleanup or expiry, and a retention timer can remain after its batch is deleted.
     let has_other_bounds = |queue: &Queue| {
         let Retain {
             for_ms,
@@ -562,8 +563,8 @@ fn compare_consumers(
     )
 }
 
-/// Zeroes the statistics of bytes saved by compression, which the model does not track. The
-/// invariant checks verify them instead.
+/// Zeroes the count of bytes saved by compression, because the model does not track it. The
+/// invariant checks verify that count instead.
 fn without_compressed_sizes(stat: read::Stat) -> read::Stat {
     read::Stat {
         saved_bytes: 0,
@@ -729,8 +730,8 @@ fn compare_log(
         .map(|(position, row)| (position, row.published_at_ms, row.due_ms, row.bytes.clone()))
         .collect();
     check_equal(&format!("what {name} stores"), &found, &expected)?;
-    // A message replaced by a later one with the same key may or may not be reported as missing,
-    // depending on whether retention removed its batch first.
+    // Ignore messages that were superseded by a later message with the same key. Whether a read
+    // reports them as missing depends on whether retention removed their batch first.
     let is_superseded =
         |position: &u64| queue.positions().contains(position) && queue.is_superseded(*position);
     missing.retain(|position| !is_superseded(position));

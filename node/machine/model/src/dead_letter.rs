@@ -66,8 +66,8 @@ pub(crate) fn routing_class(copy: &Message, names: &[String]) -> String {
 }
 
 impl Naive {
-    /// Builds the dead letter with its updated history. Also returns the queues that it must not
-    /// return to.
+    /// Builds the dead letter, with its updated history headers. Also returns the queues that the
+    /// dead letter must skip to avoid a cycle.
     fn build_dead_letter(
         &self,
         one: &Unsent,
@@ -245,8 +245,9 @@ impl Naive {
         result
     }
 
-    /// Among the groups of waiting dead letters (routing classes) that already have an outbox, the
-    /// least specific one that refines this dead letter's own class.
+    /// Waiting dead letters that are routed alike form a routing class and share an outbox. Among
+    /// the classes that refine this dead letter's class, returns the least specific one that
+    /// already has an outbox.
     pub(crate) fn existing_outbox_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
         let names = &self
             .queues
@@ -268,8 +269,8 @@ impl Naive {
         finer.pop()
     }
 
-    /// Decides whether a dead letter cannot be routed yet. It then waits in an outbox with those
-    /// that are routed alike, unless the cause blocks all dead letters.
+    /// Returns a result if the dead letter cannot be routed yet and must wait. It waits in an
+    /// outbox for dead letters that are routed alike, unless the cause blocks all dead letters.
     fn wait_result_if_blocked(
         &mut self,
         one: &Unsent,

@@ -108,8 +108,8 @@ fn matches_topic(pattern: &[&str], key: &[&str]) -> bool {
     }
 }
 
-/// The headers that bindings can match. Since format version 6, they include those packed into
-/// another header's value, and the summary of the dead-letter history.
+/// The headers that bindings can match. Since format version 6, these include headers that are
+/// packed into another header's value, and the summary of the dead-letter history.
 pub(crate) fn matchable_headers(
     message: &Message,
     has_outboxes: bool,
@@ -335,7 +335,7 @@ impl Naive {
         }
     }
 
-    /// The header names that the bindings on a message's path match on.
+    /// The names of the headers that bindings inspect while this message is routed.
     pub(crate) fn routing_header_names(
         &self,
         namespace: &str,
@@ -344,8 +344,8 @@ impl Naive {
         self.route_message(namespace, message, false).1
     }
 
-    /// The queues that a message is routed to. Unless `checks_owners` is set, this includes routes
-    /// through bindings whose owners have lost the permission.
+    /// The queues that a message is routed to. With `checks_owners`, routing skips the bindings
+    /// whose owners have lost their permissions.
     pub(crate) fn reached_queues(
         &self,
         namespace: &str,
@@ -355,8 +355,8 @@ impl Naive {
         self.route_message(namespace, message, checks_owners).0
     }
 
-    /// Routes a message. Returns the queues reached, and the header names that bindings on the path
-    /// match on.
+    /// Routes a message. Returns the queues reached, and the names of the headers that bindings
+    /// inspected along the way.
     fn route_message(
         &self,
         namespace: &str,
@@ -375,7 +375,7 @@ impl Naive {
         if message.exchange().is_empty() {
             queues.extend(message.routing_keys().iter().map(ToString::to_string));
         }
-        // No route has more hops than there are exchanges, so that many rounds find all routes.
+        // A route has at most one hop per exchange, so one pass per exchange finds all routes.
         for (name, (exchange, owners)) in topology
             .exchanges
             .iter()
@@ -472,8 +472,9 @@ impl Naive {
         self.publish_to(namespace, name, &messages, 0)
     }
 
-    /// The indexes, counted from `first`, of the messages that would have reached a queue through a
-    /// binding whose owners lack permission. Fails unless the command tolerates rejections.
+    /// Finds the messages that missed a queue because a binding's owners lack permission, and
+    /// returns their indexes, counted from `first`. If there are any, this fails unless the command
+    /// tolerates rejections.
     fn indexes_lost_to_stopped_bindings(
         &self,
         command: &Transact,
@@ -552,8 +553,8 @@ impl Naive {
             self.check_validated(command, queue, indexes)?;
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
-        // Publish to partitioned queues first, and never in a later Raft entry, because the
-        // response must report the messages that are relayed to other partitions.
+        // Publish to partitioned queues first, and never defer them to a later Raft entry. The
+        // response must report which messages are relayed to other partitions.
         let is_plain =
             |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
         let mut queues = Vec::from_iter(queues);

@@ -21,8 +21,8 @@ impl Unsent {
         self.routed.is_some() && self.dead_letter.is_none()
     }
 
-    /// Creates a pending copy with this one's source, for messages that an exchange has already
-    /// routed to `queue`.
+    /// Clones this pending copy, keeping its source, to carry `messages` that an exchange has
+    /// already routed to `queue`.
     pub(crate) fn copy_for_routed_queue(&self, queue: &str, messages: &[Message]) -> Self {
         Self {
             routed: Some((messages.to_vec(), queue.into())),
@@ -44,8 +44,8 @@ impl Naive {
         }
     }
 
-    /// Whether a message that fans out to this many queues has its body stored once for all of
-    /// them, separately from the rest of its batch.
+    /// Whether a message's body is stored once and shared by all its target queues, instead of
+    /// inside each queue's batch. `queues` is the number of target queues.
     pub(crate) fn has_shared_body(&self, message: &Message, queues: usize) -> bool {
         self.has_outboxes && queues > 1 && message.body.len() >= SHARED_BYTES_MIN
     }
@@ -93,8 +93,8 @@ impl Naive {
         Ok(())
     }
 
-    /// Rejects a transaction's publish to a queue if its earlier publish to that queue was
-    /// postponed to a later Raft entry, because it would overtake that one.
+    /// Rejects a publish if the same transaction's earlier publish to the queue was postponed to a
+    /// later Raft entry. Otherwise the second publish would overtake the first.
     pub(crate) fn check_not_deferred(&self, namespace: &str, queue: &str) -> Result<(), Refusal> {
         let what = "subscriptions that the publishes of a transaction reach";
         match self.deferred.contains(&path(namespace, queue)) {

@@ -152,8 +152,8 @@ pub(crate) fn resolve_queue_settings(given: &QueueSettings) -> Result<QueueSetti
     })
 }
 
-/// An existing queue keeps its compression and its workflow settings unless others are chosen. The
-/// default compression is LZ4.
+/// Fills the settings that a command omits, such as compression and the workflow settings, from the
+/// existing queue. The default compression is LZ4.
 pub(crate) fn with_omitted_from(
     mut given: QueueSettings,
     existing: &QueueSettings,

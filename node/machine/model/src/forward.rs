@@ -25,8 +25,8 @@ pub(crate) enum CopyResult {
     /// The copy was moved to the outboxes of its target queues.
     Queued,
     Blocked(Blocked),
-    /// The dead letter must wait, in one outbox with those that are routed alike. The string
-    /// identifies that group.
+    /// The dead letter must wait in an outbox shared by dead letters that are routed alike. The
+    /// string identifies that group.
     WaitsWithClass(Blocked, String),
     Dropped(&'static str),
 }
@@ -51,8 +51,8 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 }
 
 impl Sub {
-    /// Records that a message triggered a forward rule or dead-lettering, with its state at that
-    /// moment.
+    /// Records that a message triggered a forward rule or dead-lettering, along with the message's
+    /// current delivery state.
     pub(crate) fn trigger_forward(&mut self, position: u64, on: ForwardOn) {
         if self.forward.to(on).is_empty() && !self.dead_letters {
             return;
@@ -154,7 +154,8 @@ impl Naive {
         namespace: &str,
         rules: &Forward,
     ) -> Result<(), Refusal> {
-        // Only partition 0 has all queues, so a definition relayed from it is not checked again.
+        // Skip the check for a queue definition relayed from partition 0. Only partition 0 has all
+        // the target queues, and it has checked them already.
         let is_checked = self.transit.placing != Placing::Arrived;
         for to in rules.queues().filter(|_| is_checked) {
             let target = self.queues.get(&path(namespace, to));
@@ -239,8 +240,8 @@ impl Naive {
         }
     }
 
-    /// After a Raft entry's commands, forwards pending copies of messages: as many as the real
-    /// state machine reports, or all of them if the model runs alone.
+    /// Forwards pending copies of messages, after a Raft entry's commands. Forwards as many as the
+    /// real state machine reports, or all of them if the model runs alone.
     pub(crate) fn forward_all(&mut self) {
         self.enqueue_copies_to_forward();
         self.forwarded.clear();
@@ -318,8 +319,8 @@ impl Naive {
             .queues
             .get(&one.to)
             .filter(|queue| queue.namespace == one.namespace);
-        // Copies are relayed to partition 0 even if the current Raft entry has deleted their source
-        // queue.
+        // If this partition lacks the target queue, relay the copy to partition 0. Do so even if
+        // the current Raft entry has deleted the source queue.
         let has_source = self.queues_at_start.contains(&one.from.0);
         let passes = has_source && self.must_relay_to_partition_zero(namespace, to);
         if target.is_none() && !passes {

@@ -34,13 +34,13 @@ pub struct Unsent {
     pub(crate) bytes: u64,
     /// Messages that an exchange has already routed, and the queue that still needs them.
     pub(crate) routed: Option<(Vec<message::Message>, String)>,
-    /// The target queue, if it could not accept the copy at the first attempt.
+    /// Set if the first attempt to store the copy failed: the name of the queue that rejected it.
     pub(crate) only: Option<String>,
-    /// Whether the routed messages must be stored one at a time, because some share their body with
-    /// other target queues.
+    /// Whether the routed messages must be stored one at a time. That is needed when a message's
+    /// body is shared between target queues.
     pub(crate) singly: bool,
-    /// Identifies the separate outbox in which the copy waits, if any: one for copies that are
-    /// routed alike, or one for those that a queue rejects as invalid.
+    /// Identifies the separate outbox in which the copy waits, if any. Copies that are routed alike
+    /// share such an outbox, and so do copies that a queue rejects as invalid.
     pub(crate) class: Option<String>,
     /// Whether the copy has had to wait because no route matched it.
     pub(crate) has_waited: bool,
@@ -53,7 +53,7 @@ pub struct Unsent {
     pub(crate) copy: Option<message::Message>,
     /// The message to publish instead of `copy` if the Raft entry has format version 1.
     pub(crate) first_version_copy: Option<message::Message>,
-    /// The dead-letter exchange, if that is the target. `copy` then includes the dead-letter
-    /// history headers.
+    /// The dead-letter exchange that the message is sent to, if any. When this is set, `copy`
+    /// includes the dead-letter history headers.
     pub(crate) dead_letter: Option<quorate_machine::command::DeadLetter>,
 }

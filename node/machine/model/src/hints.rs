@@ -15,21 +15,21 @@ pub(crate) enum Hint {
     OverQuota,
     /// The namespace's byte quota rejected the relayed message with this sequence number.
     OverQuotaAt(u64),
-    /// The Raft entry's work budget ran out before the relayed message with this sequence number,
-    /// if there was one.
+    /// The relay sequence number at which the real state machine stopped. If the command has
+    /// messages from this number on, they did not fit in the Raft entry's work budget.
     RelayedUpTo(u64),
     /// A relay command tried to deliver batches ahead of blocked ones. Only the batches with these
     /// sequence numbers fitted in the quota and the Raft entry's work budget.
     Overtaken(Vec<u64>),
 }
 
-/// What the real state machine reports about a Raft entry and the model cannot compute. Passed to
-/// [`Naive::follow_with`].
+/// Facts about a Raft entry that the model cannot compute, and so takes from the real state
+/// machine. Passed to [`Naive::follow_with`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Hints {
     steps: Vec<Step>,
-    /// For each command, why the real state machine applied it only in part, and the background
-    /// work that it rolled back. Empty if neither happened to any command.
+    /// For each command: why the real state machine applied only part of it, and which background
+    /// work was rolled back. Empty if every command was applied in full without a rollback.
     commands: Vec<(Option<Hint>, Vec<Step>)>,
 }
 
@@ -67,15 +67,15 @@ impl Hints {
 }
 
 impl Naive {
-    /// Applies a Raft entry like [`Naive::follow`], and also takes from `hints` where the real
-    /// state machine cut a relay short or reached a byte quota.
+    /// Applies a Raft entry like [`Naive::follow`]. In addition, `hints` says where the real state
+    /// machine cut a relay short or reached a byte quota.
     pub fn follow_with(&mut self, entry: &Batch, hints: &Hints) -> Vec<Outcome> {
         self.hints = hints.commands.iter().cloned().collect();
         self.follow(entry, &hints.steps)
     }
 
-    /// Rejects the command if the real state machine reported a full byte quota, provided that the
-    /// command stores data and the namespace has such a quota.
+    /// Rejects the command if the real state machine reported a full byte quota. The report is
+    /// trusted only if the command stores data and the namespace has a byte quota.
     pub(crate) fn check_byte_quota(&self, op: &Op) -> Result<(), Refusal> {
         match op {
             _ if self.hint != Some(Hint::OverQuota) => Ok(()),

@@ -20,7 +20,7 @@ pub struct Job {
     pub next: u64,
     /// When the job processes its next messages.
     pub due_ms: u64,
-    /// The message keys that were parked when the job began, and that it has not processed yet.
-    /// Keys that were parked later may have been skipped.
+    /// The ordering keys that the job has yet to process. Lists only keys that were parked when the
+    /// job began, because the job may skip keys that were parked later.
     pub keys: Vec<Bytes>,
 }

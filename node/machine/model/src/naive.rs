@@ -70,8 +70,8 @@ pub struct Message {
     pub ttl_ms: u64,
     /// Whether the message's expiry has yet to be processed by a tick.
     pub expiry_is_ahead: bool,
-    /// Whether this is only a placeholder for a position that may have belonged to a message lost
-    /// in a data loss.
+    /// Whether this is a placeholder rather than a real message. Placeholders fill the positions
+    /// that are skipped after a data loss.
     pub is_lost: bool,
     /// Whether a forward rule published the message, in a Raft entry of format version 2 or later.
     pub was_forwarded: bool,
@@ -135,8 +135,8 @@ pub struct Row {
     pub tenant: u64,
     /// The progress that a consumer last reported.
     pub progress: Bytes,
-    /// Whether the message is exempt from expiry, because it was parked individually, or its TTL
-    /// ran out while its key was parked.
+    /// Whether the message is exempt from expiry. Set when the message is parked individually, or
+    /// when its TTL runs out while its key is parked.
     pub is_kept: bool,
     /// How the message finished; `None` if it is unfinished, or was skipped or purged.
     pub outcome: Option<EventKind>,
@@ -196,8 +196,8 @@ pub struct Sub {
     pub numbers_from: u64,
     /// The consumer that the round-robin served last.
     pub served_last: u64,
-    /// Consumers not yet moved to the subscription's new state after a seek or purge, with their
-    /// unrevoked leases in position order.
+    /// After a seek or purge: the consumers that have not moved to the subscription's new state
+    /// yet. Each maps to its leases that must still be revoked, in position order.
     pub following: BTreeMap<u64, Vec<Lease>>,
     /// The subscription's counters, since it was created or last moved by a seek.
     pub counts: Counts,
@@ -236,8 +236,8 @@ pub struct Queue {
     pub created_at_ms: u64,
     /// The last position used by an earlier, deleted queue of the same name.
     pub before: u64,
-    /// The last token issued by a deleted subscription of this queue, or of an earlier queue with
-    /// its name.
+    /// The last lease token issued by a deleted subscription. Includes the subscriptions of earlier
+    /// queues with the same name.
     pub last_token: u64,
     /// The message at position `p` is at index `p - 1 - before`.
     pub messages: Vec<Message>,
@@ -255,16 +255,16 @@ pub struct Queue {
     pub is_unswept: bool,
     /// The trace events that apply to all subscriptions.
     pub traced: Vec<Event>,
-    /// Whether the message trace's size limit was changed, so that the real state machine may hold
-    /// fewer or more events than the model.
+    /// Whether the message trace's size limit has changed. If so, the real state machine may hold
+    /// fewer or more trace events than the model.
     pub is_trace_cut: bool,
     /// The queue's declared options, its owners and its expiry time.
     pub declared: crate::lifetime::Declared,
     /// The backpressure error for publishes, set while too many of the queue's messages wait to be
     /// copied to other queues.
     pub pressure: Option<Refusal>,
-    /// The names of the headers whose values group waiting dead letters into those that are routed
-    /// alike.
+    /// The header names used to group waiting dead letters. Dead letters with the same routing keys
+    /// and the same values for these headers are routed alike.
     pub class_headers: Vec<String>,
     /// How often the queue was purged, counting only Raft entries of format version 7 or later.
     pub purges: u64,
@@ -301,7 +301,7 @@ pub struct Consumer {
     pub role: quorate_machine::command::Role,
     /// Consumers with a higher priority are served first.
     pub priority: i32,
-    /// When this consumer parks a message, the message is discarded instead.
+    /// Whether messages that this consumer parks are discarded instead of parked.
     pub discards: bool,
 }
 
@@ -340,15 +340,15 @@ pub struct Space {
     pub revision: u64,
     /// The namespace's quotas.
     pub quotas: Quotas,
-    /// Where positions and lease tokens start for a new queue, unless a tombstone of a deleted
-    /// queue has its name.
+    /// Where positions and lease tokens start for a new queue. Not used if a deleted queue with the
+    /// same name has left a tombstone.
     pub floor: Ends,
     /// The highest position and token of any deleted queue.
     pub top: Ends,
     /// The version of the last KV write.
     pub last_version: u64,
-    /// The partition count by which the namespace's KV keys are placed. A transaction can combine
-    /// KV keys with a queue's leases only if the queue has this count.
+    /// The number of partitions over which the namespace's KV keys are spread. A transaction can
+    /// combine KV keys with a queue's leases only if the queue has the same partition count.
     pub key_partitions: u32,
 }
 
@@ -399,13 +399,13 @@ pub struct Naive {
     pub kv: BTreeMap<String, Kept>,
     /// Exchanges and bindings, by the id of their namespace.
     pub topologies: BTreeMap<u32, crate::exchanges::Topology>,
-    /// Ended consumers whose leases are not released yet, with their queue id, their subscription
-    /// number, and whether they died.
+    /// The ended consumers whose leases are not released yet. Each maps to its queue id, its
+    /// subscription number, and whether the consumer died.
     pub leaving: BTreeMap<u64, (u64, u32, bool)>,
-    /// Ended consumers whose subscription was deleted, or got a new id from a seek or purge, before
-    /// their leases were released.
+    /// Ended consumers whose leases no longer need releasing. Their subscription was deleted first,
+    /// or got a new id from a seek or purge.
     pub left_behind: BTreeSet<u64>,
-    /// Consumers of deleted subscriptions that have not ended yet.
+    /// Consumers whose subscription was deleted, but whose session has not been ended yet.
     pub ending: BTreeMap<u64, Consumer>,
     /// Subscriptions with more messages to assign, as queue id and subscription number.
     pub unassigned: BTreeSet<(u64, u32)>,
@@ -421,13 +421,14 @@ pub struct Naive {
     /// The ids of the outboxes that are due for a retry in the current Raft entry.
     pub(crate) due_outboxes: Vec<u64>,
     pub(crate) last_outbox: u64,
-    /// The real state machine's work budget per Raft entry, in rows, if it is not the default. It
-    /// limits how many queues a fan-out reaches at once.
+    /// The real state machine's work budget per Raft entry, in rows, if it is not the default. The
+    /// budget limits how many queues a fan-out reaches in one entry.
     pub entry_rows: Option<u64>,
     /// The target queues of a fan-out that the current transaction has postponed to later Raft
     /// entries.
     pub(crate) deferred: BTreeSet<String>,
-    /// By the id of a deleted user: who deleted it, and its last grants.
+    /// Maps a deleted user's id to the id of the user who deleted it, and to the deleted user's
+    /// last grants.
     pub(crate) heirs: BTreeMap<u64, (u64, Vec<Grant>)>,
     /// The bindings created before format version 6, with the id of their namespace.
     pub(crate) old_bindings: Vec<(u32, Binding)>,
@@ -443,8 +444,8 @@ pub struct Naive {
     pub told: Option<Vec<Step>>,
     /// The steps of background work that the real machine rolled back for the current command.
     pub undone: Vec<Step>,
-    /// For each remaining command of the Raft entry, why the real state machine applied it only in
-    /// part, and the background work that it rolled back.
+    /// For each remaining command of the Raft entry: why the real state machine applied only part
+    /// of it, and which background work was rolled back.
     pub(crate) hints: VecDeque<(Option<crate::hints::Hint>, Vec<Step>)>,
     /// Why the real machine applied the current command only in part, or not at all.
     pub(crate) hint: Option<crate::hints::Hint>,

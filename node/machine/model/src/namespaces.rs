@@ -1,5 +1,5 @@
-//! Namespaces in the reference model. Stored bytes are not counted, because they depend on when the
-//! real machine collects garbage.
+//! Namespaces in the reference model. The model does not count stored bytes, because the count
+//! depends on when the real state machine collects garbage.
 
 use quorate_machine::command::{PutNamespace, Quotas, REFUSED_TOPIC_PREFIX, SCHEMA_STATE_KEY};
 use quorate_machine::effect::{Effect, key_hash};

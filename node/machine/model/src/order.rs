@@ -1,5 +1,5 @@
-//! Message ordering in the reference model: which messages must not overtake each other (an
-//! ordering domain), and the leases that a requeue revokes.
+//! Message ordering in the reference model. An ordering domain is a set of messages that must not
+//! overtake each other. Requeueing one of them revokes the leases of the later ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,8 +45,8 @@ impl Disposition {
 }
 
 impl Row {
-    /// Whether the message may have crashed consumers, and so goes only to one that holds nothing
-    /// else.
+    /// Whether the message is suspected of crashing consumers. A suspect is leased only to a
+    /// consumer that holds no other message.
     pub(crate) fn is_suspect(&self) -> bool {
         self.deaths >= 2
     }
@@ -71,8 +71,8 @@ impl Sub {
         }
     }
 
-    /// The next message of each ordering domain, if it is ready and its key is not parked, in
-    /// position order.
+    /// The first pending message of each ordering domain, in position order. A domain is skipped if
+    /// that message is not ready, or if its key is parked.
     pub(crate) fn domain_heads(&self) -> Vec<u64> {
         let mut domain_heads = Vec::new();
         let mut keys: BTreeSet<&Bytes> = BTreeSet::new();
@@ -134,8 +134,8 @@ impl Sub {
         positions.iter().any(is_behind)
     }
 
-    /// Revokes the leases of the messages ordered after those in `back`, which were requeued or
-    /// parked with their key.
+    /// Revokes the leases of the messages that are ordered after the positions in `back`. `back`
+    /// lists messages that were just requeued, or parked with their key.
     pub(crate) fn revoke_leases_ordered_after(
         &mut self,
         back: &[u64],

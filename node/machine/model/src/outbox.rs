@@ -54,7 +54,8 @@ impl Naive {
             .fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
     }
 
-    /// How many copies from clients' fan-out publishes wait for this target queue to have space.
+    /// Counts the copies that wait until this target queue has space. Only copies from clients'
+    /// fan-out publishes count.
     pub(crate) fn inbound_copy_count(&self, queue: u64) -> u64 {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
         all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none())
@@ -230,8 +231,8 @@ impl Naive {
         }
     }
 
-    /// Sets which queues reject publishes because too many of their messages wait to be forwarded.
-    /// This backpressure never rejects the forwarded copies themselves.
+    /// Updates each queue's backpressure. A queue rejects publishes while too many of its messages
+    /// wait to be forwarded, but it still accepts forwarded copies.
     pub(crate) fn set_backpressure(&mut self, applies: bool) {
         let of = |id| {
             (

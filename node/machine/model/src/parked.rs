@@ -166,8 +166,8 @@ impl Sub {
                 positions.push(row.position);
             }
         }
-        // In a workflow, a key is parked exactly as long as its run is parked, so keys are not
-        // selected separately.
+        // Do not select whole keys in a workflow. There, a key is parked exactly while its run is
+        // parked, so selecting the run is enough.
         let of_whole_keys = from == 0 && to == 0 && filter.is_none() && !self.is_workflow;
         let keys = self
             .parked_keys
@@ -185,8 +185,8 @@ impl Sub {
             .collect()
     }
 
-    /// Redrives parked messages and keys. Returns how many messages are ready again, including
-    /// those that were parked only with their keys, whose rows stayed `Ready`.
+    /// Redrives parked messages and keys. Returns how many messages are deliverable again,
+    /// including those that were held back only by a parked key.
     pub(crate) fn redrive(&mut self, positions: &[u64], mut keys: Vec<Bytes>) -> usize {
         keys.extend(
             positions
@@ -219,8 +219,8 @@ impl Sub {
         true
     }
 
-    /// Discards parked messages, and returns how many. A key is unparked only if it is in `keys`,
-    /// and so is discarded as a whole.
+    /// Discards parked messages, and returns how many. The keys in `keys` are discarded as a whole
+    /// and unparked. Other keys stay parked.
     fn discard_parked(&mut self, mut positions: Vec<u64>, keys: &[Bytes], end: u64) -> usize {
         positions.extend(
             self.positions_parked_with_keys(keys)

@@ -180,8 +180,8 @@ impl Queue {
             .filter(is_new)
             .map(|at| messages[at].len() as u64)
             .collect();
-        // Admit a relayed message that alone exceeds the queue's byte limit, because it would
-        // otherwise wait forever.
+        // A relayed message may by itself exceed the queue's byte limit. Admit it anyway, or it
+        // would wait forever.
         let is_oversized = |lengths: &[u64]| {
             is_relayed && matches!(lengths, [only] if (1..*only).contains(&self.settings.max_bytes))
         };
@@ -383,8 +383,8 @@ impl Queue {
         }
     }
 
-    /// Whether a message that a subscription has not scanned yet is still stored. Retention may
-    /// delete its batch without waiting for the scan.
+    /// Whether the message at `position` is still stored for a subscription that has not scanned it
+    /// yet. Retention may delete a batch without waiting for such scans.
     pub(crate) fn keeps_unscanned(&self, position: u64) -> bool {
         let mut batches = self
             .batches
@@ -489,8 +489,8 @@ impl Queue {
         }
     }
 
-    /// Appends a message to the queue, and returns its position. Every subscription scans it at
-    /// once, unless it is still scanning older messages.
+    /// Appends a message to the queue, and returns its position. Subscriptions scan the message at
+    /// once, except those that are still scanning older messages.
     fn append(&mut self, bytes: Bytes, now_ms: u64) -> u64 {
         let content = message::Message::decode(bytes.clone()).unwrap_or_default();
         let is_run = self.settings.workflow();

@@ -180,8 +180,9 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Remembers a deleted queue's last position and token in a tombstone. If there are too many,
-    /// the oldest is merged into the namespace's lower bound for new queues.
+    /// Remembers a deleted queue's last position and token in a tombstone. If there are too many
+    /// tombstones, the oldest is dropped, and its numbers raise the namespace's starting point for
+    /// new queues.
     fn add_tombstone(&mut self, namespace: &str, name: &str, ends: Ends) -> Result<(), Refusal> {
         let mut space = self.space(namespace)?;
         if ends.position <= space.floor.position && ends.token <= space.floor.token {
@@ -236,9 +237,9 @@ impl Naive {
         }
     }
 
-    /// Ends those consumers of deleted subscriptions that the real state machine reports as ended,
-    /// and returns how many. Stops at one that is not ending yet, because that report may belong to
-    /// a later command of the Raft entry.
+    /// Ends consumers of deleted subscriptions as the real state machine reports them, and returns
+    /// how many. Stops at a report for a consumer that is not being ended yet. Such a report may
+    /// belong to a later command of the Raft entry.
     pub(crate) fn end_reported_consumers(&mut self) -> usize {
         let mut steps = 0;
         let Self {
@@ -274,8 +275,8 @@ impl Naive {
             .collect();
         for sub in queue.subs.values_mut() {
             for row in sub.open_rows_mut() {
-                // The purge also removes messages leased to consumers that have ended, as if they
-                // were ready.
+                // Keep only the messages leased to live consumers. Messages leased to an ended
+                // consumer are purged like ready ones.
                 if !matches!(row.at, At::Leased { consumer, .. } if live.contains(&consumer)) {
                     row.at = At::Done;
                 }

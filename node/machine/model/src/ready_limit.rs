@@ -59,8 +59,8 @@ impl Queue {
                 .values()
                 .map(|sub| (self.ready_count_and_bytes(sub), sub.free_credit))
         };
-        // Messages that consumers with free credit would take at once do not count against the
-        // limit, except for the last one published.
+        // The limit ignores as many messages as the consumers' free credit covers, because those
+        // are leased at once. The last message of this publish always counts.
         let in_front = |length: u64, free| (length + count - 1).saturating_sub(free);
         if all().any(|((length, _), free)| in_front(length, free) + 1 > max_length) {
             let holds = all().map(|((length, _), _)| length).max().unwrap_or(0);

@@ -10,8 +10,8 @@ use crate::fields;
 use crate::naive::{At, Consumer, Naive, Sub, invalid, take_step};
 use crate::namespaces::check;
 
-/// The maximum credit of a consumer whose leases may all have to be revoked at once, to keep their
-/// order.
+/// The credit limit for a consumer with several leases in one ordered sequence. One requeue may
+/// revoke all of those leases at once.
 const TOTAL_CREDIT_MAX: u32 = 768;
 
 impl Sub {
@@ -138,8 +138,8 @@ impl Naive {
         }))
     }
 
-    /// Takes away the remaining credit of consumers that attached with the `once` flag in this Raft
-    /// entry and have received messages. Considers the effects from index `from` on.
+    /// Sets a one-shot consumer's credit to 0 once it has received messages. Applies to consumers
+    /// that attached with `once` in this Raft entry. Only effects from index `from` on count.
     pub(crate) fn revoke_one_shot_credit(&mut self, from: usize) {
         for id in std::mem::take(&mut self.attached_once) {
             let is_own =
@@ -150,7 +150,7 @@ impl Naive {
         }
     }
 
-    /// The consumers for which parking a message discards it instead.
+    /// The consumers whose requests to park a message discard the message instead.
     pub(crate) fn discarding_consumers(&self) -> Vec<u64> {
         let parks = |id| {
             self.queues
@@ -205,8 +205,8 @@ impl Naive {
         let number = row.sub;
         let now_ms = self.now_ms;
         let sub = self.sub_of(queue, number);
-        // No other consumer holds messages that are ordered after these, so there are no later
-        // leases to revoke.
+        // Releasing this consumer's messages revokes no other leases, because no other consumer
+        // holds messages that are ordered after them.
         let held = sub.held(consumer);
         let is_left = |step: &Step| step.kind == Kind::Leaving && step.first == consumer;
         let left = take_step(&mut self.told, is_left).map(|step| step.end);
@@ -257,16 +257,17 @@ impl Naive {
         if some && steps == 0 {
             self.record_mismatch("nothing was released of what ended consumers hold".into());
         }
-        // A tick also cleans up consumers whose subscription was deleted. It always handles at
-        // least one, so if the real state machine reports none, none is left.
+        // A tick also cleans up ended consumers whose subscription was deleted. The real state
+        // machine handles at least one consumer per tick, so a tick that reports none has none
+        // left.
         if steps == 0 {
             self.left_behind.clear();
         }
         self.leaving.is_empty() && self.left_behind.is_empty()
     }
 
-    /// Stops waiting to release the leases of ended consumers whose subscription was deleted, or
-    /// got a new id from a seek or purge.
+    /// Drops the pending lease releases of ended consumers whose subscription is gone. Call it when
+    /// a subscription is deleted, or gets a new id from a seek or purge.
     pub(crate) fn forget_ended_consumers(&mut self, is_gone: impl Fn((u64, u32)) -> bool) {
         let gone = self
             .leaving

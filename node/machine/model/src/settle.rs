@@ -92,7 +92,8 @@ impl Naive {
 }
 
 fn extends_range(last: &SettleRange, next: &SettleRange) -> bool {
-    // Only retries and parks use the failure reason, so it need not match for other outcomes.
+    // Ranges with different failure reasons can still be merged, unless they are retries or parks.
+    // No other outcome uses the reason.
     let has_a_reason = matches!(next.outcome(), To::Retry | To::Park);
     last.first_position + u64::from(last.count) == next.first_position
         && last.first_token + u64::from(last.count) == next.first_token
@@ -141,8 +142,8 @@ impl Sub {
             && (1..=self.last_token).contains(&token)
     }
 
-    /// Settles the messages of a range that the consumer holds. Returns those that were retried or
-    /// released but not requeued.
+    /// Settles the messages in `held`, which are the part of `range` that the consumer holds.
+    /// Returns the messages that were retried or released, but were not requeued.
     pub(crate) fn settle_range(
         &mut self,
         range: &SettleRange,

@@ -1,5 +1,5 @@
-//! Shard splits in the reference model. The model has no rows to copy, so the test that replays
-//! both shards hands the source's [`Splitting::released`] part to the target.
+//! Shard splits in the reference model. The model has no rows to copy. Instead, the test that
+//! replays both shards passes the source's [`Splitting::released`] state to the target.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +13,16 @@ use crate::namespaces::{parts, stored};
 /// A shard's state as the source or target of a split.
 #[derive(Clone, Default)]
 pub struct Splitting {
-    /// The state of the namespaces that this shard gave up in its last split, until it is handed to
-    /// the target shard.
+    /// The state of the namespaces that this shard gave up in its last split. It stays here until
+    /// it is handed to the target shard.
     pub released: Option<Box<Naive>>,
     /// The state of the namespaces that the target shard takes over when it becomes active.
     pub arriving: Option<Box<Naive>>,
     /// Set while the shard is the target of a split: the id of the leader that sends the rows, and
     /// the number of `Import` commands applied.
     pub importing: Option<(u64, u64)>,
-    /// The new namespaces that were placed in the target shard during the import, each with the
-    /// number at which its positions and tokens start.
+    /// The namespaces that were created in the target shard during the import. Each comes with the
+    /// starting number for its positions and lease tokens.
     pub(crate) placed: Vec<(Placement, u64)>,
     /// The target shard of the last split that has ended in this shard.
     ended: u32,
@@ -35,11 +35,11 @@ pub struct Splitting {
     /// Whether the real machine still has rows of the namespaces that moved away. Set from its
     /// state.
     pub has_departed_rows: bool,
-    /// Whether the current Raft entry has activated the target shard of a split, and so does no
-    /// background work.
+    /// Whether the current Raft entry has activated the target shard of a split. Such an entry does
+    /// no background work.
     pub(crate) has_just_activated: bool,
-    /// Whether the real state machine has postponed the current `EndSplit` command, because the two
-    /// shards' digests differ or too many obsolete rows are left.
+    /// Whether the real state machine has postponed the current `EndSplit` command. It does so when
+    /// the two shards' digests differ, or too many obsolete rows are left.
     pub is_release_postponed: bool,
 }
 

@@ -120,8 +120,8 @@ impl Queue {
         }
     }
 
-    /// Resets a subscription's delivery states, and scans the messages from `start` on: as far as
-    /// the real state machine reports, or to the end if the model runs alone.
+    /// Resets a subscription's delivery states, and scans the messages from `start` on. The scan
+    /// stops where the real state machine reports, or at the end if the model runs alone.
     fn rescan_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
         self.messages
             .iter()
@@ -200,9 +200,9 @@ impl Queue {
 }
 
 impl Sub {
-    /// Moves consumers to the subscription's new id after a seek or purge, revoking their leases:
-    /// those that the real state machine reports, or all if the model runs alone. Returns how many
-    /// of its reports were used.
+    /// After a seek or purge, moves consumers to the subscription's new id and revokes their
+    /// leases. Moves the consumers that the real state machine reports, or all if the model runs
+    /// alone. Returns the number of reports used.
     pub(crate) fn migrate_consumers(
         &mut self,
         told: &mut Option<Vec<Step>>,
@@ -252,9 +252,9 @@ impl Naive {
             .collect()
     }
 
-    /// Moves a subscription's consumers to its new id after a seek or purge: those that the real
-    /// state machine reports, or all if the model runs alone. Returns how many of its reports were
-    /// used.
+    /// After a seek or purge, moves a subscription's consumers to its new id. Moves the consumers
+    /// that the real state machine reports, or all if the model runs alone. Returns the number of
+    /// reports used.
     pub(crate) fn migrate_sub_consumers(&mut self, queue: u64, sub: u32) -> usize {
         let mut told = self.told.take();
         let mut effects = Vec::new();
@@ -266,8 +266,8 @@ impl Naive {
         steps
     }
 
-    /// In a tick, continues to move consumers after a seek or purge, and to end those of deleted
-    /// subscriptions. Returns true if none remain.
+    /// In a tick, continues two tasks: moving consumers after a seek or purge, and ending the
+    /// consumers of deleted subscriptions. Returns true if both are finished.
     pub(crate) fn continue_migrations(&mut self) -> bool {
         let is_left = |naive: &Self| {
             let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
@@ -439,8 +439,8 @@ impl Naive {
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
         let position = queue.resolve_start(&command.to, now_ms)?;
-        // A consumer that is still being moved after the previous seek has no new leases, so its
-        // list of leases to revoke stays as it is.
+        // A consumer may still be moving after the previous seek. It has received no leases since,
+        // so keep its existing list of leases to revoke.
         let mut following = old.following.clone();
         for consumer in &consumers {
             let held = || {

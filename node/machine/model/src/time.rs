@@ -220,8 +220,8 @@ impl Naive {
         }
     }
 
-    /// Fires the timers that `step`, a unit of work in the real state machine's tick, covers.
-    /// Returns how many are finished.
+    /// Fires the timers covered by `step`, which is one unit of work that the real state machine
+    /// reported for its tick. Returns how many timers are finished.
     fn replay_step(&mut self, step: Step, due: &[Due]) -> usize {
         let is_in = |one: &&Due| {
             (one.time_ms, one.kind, one.queue, one.sub)
@@ -360,8 +360,8 @@ impl Naive {
                 queue.message(due.first).expiry_is_ahead && queue.subs.values().any(is_left)
             }),
             Kind::Retain => queue.is_some_and(|queue| {
-                // The batch may be gone, because earlier work in this tick may have finished its
-                // last message.
+                // Check that the timer's batch is still needed. Earlier work in this tick may have
+                // finished the batch's last message.
                 let mut within = queue
                     .batches
                     .iter()
@@ -409,8 +409,8 @@ impl Naive {
         }
         if due.kind == Kind::Retain {
             let next = queue.next_position();
-            // Ignore the error about batches that are within the retention limits, since the range
-            // covers the whole queue.
+            // This range covers the whole queue, so it may include batches that are still within
+            // the retention limits. Ignore the error that reports them.
             let _ = queue.expire_batches(due.time_ms, 0, next, &mut self.effects);
         }
         let Some(sub) = queue
@@ -515,7 +515,7 @@ impl Queue {
     }
 
     /// Drops the messages before `to` from the batches that overlap `from..to`. Returns an error if
-    /// one of them is within the retention limits at this time.
+    /// any of those batches is still within the retention limits at `time_ms`.
     fn expire_batches(
         &mut self,
         time_ms: u64,
@@ -568,8 +568,8 @@ impl Sub {
         })
     }
 
-    /// Expires a lease. If that requeues the message or parks its key, the leases of the messages
-    /// ordered after it expire too if they are due, and are revoked otherwise.
+    /// Expires a lease. If the message is requeued or its key is parked, the leases of messages
+    /// ordered after it end too. Those past their deadline expire, and the rest are revoked.
     fn expire_lease(
         &mut self,
         position: u64,

@@ -130,8 +130,8 @@ impl Naive {
         };
         for put in &command.put {
             fields::check_put(put)?;
-            // The node's own KV writes skip the quota check: they may use a reserve above the
-            // quota, which no generated test is long enough to exhaust.
+            // The node's own KV writes may use a reserve above the quota. No generated test runs
+            // long enough to exhaust the reserve, so skip the quota check for them.
             done.versions.push(match command.quota_use {
                 0 => self.write_key(&command.namespace, put, is_continued(&put.key))?,
                 _ => self.put(&command.namespace, put, false, false)?,

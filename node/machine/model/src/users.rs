@@ -17,7 +17,7 @@ const ALL: &str = "*";
 const ADMIN: i32 = 6;
 
 impl Naive {
-    /// Applies a command, unless the user who sent it has been modified since the command was
+    /// Applies a command. Rejects it if its sender's user account has changed since the command was
     /// authorized.
     pub fn carry_out_for(&mut self, command: &Command) -> Option<Outcome> {
         let op = command.op.as_ref()?;
@@ -57,8 +57,8 @@ impl Naive {
             || known.any(|known| permits(&known.user.grants, namespace, any_of, resource, name))
     }
 
-    /// Whether the owner of an exchange or binding has any of these permissions. A deleted owner's
-    /// last grants still apply, as far as the user who deleted it has the same permission.
+    /// Whether the owner of an exchange or binding has any of these permissions. A deleted owner
+    /// keeps its last grants, but only for permissions that the deleting user also has.
     pub(crate) fn is_topology_owner_permitted(
         &self,
         owner: u64,

@@ -1,5 +1,5 @@
-//! Stateless command validation in the reference model. It runs before any other check, in the
-//! order of the fields below.
+//! Stateless command validation in the reference model. Validation runs before any other check, and
+//! examines the fields in the order written here.
 
 use quorate_machine::command::{
     Condition, Filter, LeaseRange, Op, Order, Outcome, SettleRange, Transact,

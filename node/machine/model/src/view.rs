@@ -1,5 +1,6 @@
 //! Normalizes the responses of the machine and the reference model for comparison. Ranges are
-//! expanded into single messages, because their boundaries are an implementation detail.
+//! expanded into single messages, because how messages are grouped into ranges is an implementation
+//! detail.
 
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::read::{Peeked, Stat, State, TraceEvent};
@@ -321,8 +322,8 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
         .min()
 }
 
-/// The pending expiry times. A message has one until a tick processes it or it is no longer stored,
-/// even if every subscription is done with it.
+/// The TTL deadlines that are still pending. A deadline stays pending until a tick processes it or
+/// its message is deleted, even if every subscription is done with the message.
 fn expiries(queue: &Queue) -> impl Iterator<Item = u64> {
     let stored = queue
         .batches

@@ -16,8 +16,8 @@ use quorate_model::naive::Naive;
 
 use crate::{Entry, encode_entry};
 
-/// The most fixes to apply to one stalled subscription. It suffices because the generated histories
-/// have few messages.
+/// The most fixes to apply to one stalled subscription. The generated histories have few messages,
+/// so they never need more.
 const REMEDIES_MAX: usize = 2000;
 /// The most ticks to wait for an obstacle to delivery to clear.
 const TICKS_MAX: usize = 2000;
@@ -117,8 +117,8 @@ impl Drainer {
     ) -> Result<(Vec<Obstacle>, Stat), String> {
         let (mut obstacles, stat) =
             read::explain(&self.store, namespace, queue, sub).map_err(|e| e.to_string())?;
-        // Ignore the obstacles that block nothing here: an incomplete fan-in, and old messages in
-        // partition 0, which hold back only the other partitions.
+        // Ignore two obstacles that block nothing here. One is an incomplete fan-in. The other is
+        // old messages in partition 0, which hold back only the other partitions.
         obstacles.retain(|one| {
             !matches!(
                 one,

@@ -8,8 +8,8 @@ use crate::ops::QUEUES;
 use crate::settings::Defect;
 use crate::tally::add;
 
-/// A subscription's default forward rules. They target only initial queues that were created before
-/// the subscription. The queue in the other namespace forwards nothing.
+/// The forward rules that a generated subscription starts with. They target only initial queues
+/// that exist before the subscription does. The queue in the other namespace has no rules.
 pub fn default_rules(queue: usize, sub: usize) -> Forward {
     match (queue, sub) {
         (1 | 2, 0) => rules(&QUEUES[..queue], queue + 1),
@@ -35,8 +35,8 @@ fn rules(queues: &[&str], share: usize) -> Forward {
     }
 }
 
-/// The forward rules for an update: unchanged, or to any other existing queue. This creates cycles,
-/// so that messages reach loop detection.
+/// Picks the forward rules for an update: either unchanged, or targeting any other existing queue.
+/// Arbitrary targets create cycles, which exercise loop detection.
 pub fn updated(
     naive: &Naive,
     queue: usize,

@@ -8,8 +8,8 @@ use quorate_machine::message::Message;
 
 use crate::ops::QUEUES;
 
-/// Generates a few changes to fan-ins and events, for the queues of the default namespace. They use
-/// few names, so that they collide.
+/// Generates a few changes to fan-ins and events, for the queues of the default namespace. Names
+/// come from a small set, so that several changes hit the same fan-in or event.
 pub fn joins() -> impl Strategy<Value = Vec<Join>> {
     use JoinKind::{Child, Signal, Timeout, Wait};
     let kind = select(&[Child, Child, Child, Timeout, Wait, Wait, Signal, Signal][..]);

@@ -248,8 +248,8 @@ impl Machine {
                 "it is {invalid:?}, and the model says {expected:?}"
             ));
         }
-        // If there are two reasons to reject the command, the precheck may report a different one
-        // than the model.
+        // A command may be invalid for two reasons, and the precheck and the model may each report
+        // a different one. So check only that the model rejects the command too.
         match foreseen {
             Some(refusal) if expected.is_ok() => {
                 Err(format!("foreseen was {refusal:?}, and it is {expected:?}"))
@@ -278,9 +278,9 @@ impl Machine {
         }
     }
 
-    /// Whether the model must be told which background work the state machine did for this command.
-    /// With a full budget all work finishes, so only ticks and publishes, which may share a stored
-    /// chunk, need that.
+    /// Whether the model needs the state machine's report of background work for this command. A
+    /// full work budget lets all work finish, so usually it does not. The exceptions are ticks, and
+    /// publishes, which may share a stored chunk.
     fn needs_steps(&self, op: &Op) -> bool {
         matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.defers_work
     }
@@ -336,7 +336,7 @@ impl Machine {
     }
 
     /// The background work that follows an entry's commands, such as forwarding and assigning
-    /// leases. `None` if the budget covers everything, so that the model needs no report of it.
+    /// leases. Returns `None` if the work budget covers all of it. The model then needs no report.
     fn steps_after_commands(&self, clock_ms: u64, ops: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(
@@ -366,8 +366,8 @@ impl Machine {
     ) -> Result<(), String> {
         let applied = apply_within(&mut self.store, bytes, self.rows_max)
             .map_err(|error| format!("the machine failed: {error}"))?;
-        // End the comparison if the state machine needs several entries to apply new retention
-        // limits, because the model applies them at once. `suite/retain.rs` covers that case.
+        // The model applies new retention limits at once. If the state machine needs several Raft
+        // entries for them, end the comparison. `suite/retain.rs` covers that case.
         self.is_beyond_model = self
             .store
             .rows()
@@ -445,7 +445,7 @@ fn run(
         naive.begin(version, clock_ms);
         naive.told = None;
         if let Some(machine) = &mut machine {
-            // Dropping excess ready messages has its own smaller budget, so that work may be
+            // Dropping excess ready messages has its own, smaller work budget. It may therefore be
             // deferred even if the Raft entry's budget is not used up.
             machine.defers_work |= !naive.over_limit().is_empty();
         }
@@ -539,7 +539,7 @@ proptest! {
     }
 
     /// With a tiny work budget, Raft entries defer most of their work. Ordering, statistics and
-    /// replies must match a model that does the same amount.
+    /// replies must match the model when it defers the same work.
     #[test]
     fn state_machine_with_a_small_work_budget_matches_the_model(entries in entries(), rows_max in 1u64..400, upgrade in upgrade()) {
         run(entries, Some(Machine::with(rows_max, upgrade)), &mut Tally::new())?;
@@ -580,8 +580,8 @@ fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_sta
     assert!(met.values().all(|times| *times >= 5), "{met:?}");
 }
 
-/// A search proves nothing about a case that it never reaches, so each listed case must occur with
-/// a fixed seed. The other tests check that the machine matches the model.
+/// A random search proves nothing about a case that it never reaches. This test only checks that a
+/// fixed seed reaches every listed case. Other tests compare the machine with the model.
 #[test]
 #[ignore = "full tier: slow"]
 fn generated_command_sequences_cover_every_listed_edge_case() {
@@ -623,7 +623,8 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
-    // `suite/partitions/` and `suite/logs/` generate these operations for their own models.
+    // The tests in `suite/partitions/` and `suite/logs/` generate these operations, and compare
+    // them with their own models.
     let elsewhere = [
         "PartitionQueue",
         "Relay",

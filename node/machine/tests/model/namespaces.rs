@@ -58,7 +58,8 @@ pub fn namespace_change() -> impl Strategy<Value = NamespaceChange> {
         .prop_map(|(name, most, stale)| NamespaceChange { name, most, stale })
 }
 
-/// Moves a command into the namespace that its queue's name is qualified with, if any.
+/// If the command's queue name includes a namespace, as `shop\0free` does, moves that namespace
+/// into the command's `namespace` field.
 pub fn into_namespace(mut op: Op) -> Op {
     let (namespace, queues): (&mut String, Vec<&mut String>) = match &mut op {
         Op::CreateQueue(one) => (&mut one.namespace, vec![&mut one.name]),

@@ -59,8 +59,8 @@ pub fn when() -> impl Strategy<Value = When> {
     ]
 }
 
-/// Builds a redrive or discard command. It usually targets a subscription that has parked messages,
-/// searching from the subscription at `place`.
+/// Builds a redrive or discard command. It usually targets a subscription that has parked messages.
+/// The search for one starts at `place`.
 pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, selection: Selection) -> Op {
     let parked_at = |place: Place| match find(naive, place) {
         Some((_, sub)) => sub.open().filter(|row| sub.is_parked(row)).collect(),
@@ -75,8 +75,8 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, selection: Se
         }
     }
     let mut parked = parked_at(place);
-    // Prefer messages that were parked individually: they are rarer than those of a parked key, and
-    // test more.
+    // Prefer messages that were parked individually. They are rarer than messages held back by a
+    // parked key, and exercise more code.
     let is_single = |row: &&Row| matches!(row.at, At::Parked { .. });
     if !share.is_multiple_of(4) && parked.iter().any(is_single) {
         parked.retain(is_single);

@@ -237,7 +237,8 @@ impl PublishInput {
                 .iter()
                 .map(attributes)
                 .fold(0, |all, one| all | one),
-            // Most publishes claim validation against schema 1, which some queues require.
+            // Most publishes claim that their messages were validated against schema 1. Some queues
+            // require that schema.
             rule: u32::from(!first_seq.is_multiple_of(5)),
         })
     }

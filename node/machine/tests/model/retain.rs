@@ -82,7 +82,8 @@ pub fn for_update(queue: Option<&Queue>, drawn: RetainChoice) -> Retain {
     let known = queue.settings.retain;
     match drawn {
         Some(retain) => {
-            // A generated `true` flips the queue's setting, which must be rejected.
+            // If `latest_per_key` was generated as `true`, flip the queue's current value. The
+            // state machine must reject that change.
             let differs = retain.latest_per_key;
             Retain {
                 latest_per_key: known.latest_per_key != differs,

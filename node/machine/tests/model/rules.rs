@@ -179,7 +179,8 @@ fn is_suspect(row: &Row) -> bool {
 
 /// Checks that no message stays ready while a consumer could take it.
 fn check_deliverable_is_leased(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
-    // Standby consumers get nothing, nor do those that are still losing their leases after a seek.
+    // Two kinds of consumers get no messages: those on standby, and those whose leases are still
+    // being revoked after a seek.
     let is_passive = |id: &u64| naive.consumers[id].role == quorate_machine::command::Role::Passive;
     let oldest = consumers(naive, queue, sub)
         .map(|(id, _)| id)

@@ -131,8 +131,8 @@ pub fn shape(at: usize) -> Settings {
     shapes[at % shapes.len()]
 }
 
-/// Picks preset subscription settings that have this order, because an update cannot change the
-/// order.
+/// Picks preset subscription settings with the given `order`. Updates need this, because an update
+/// cannot change a subscription's order.
 pub fn shape_of(order: Order, at: usize) -> Settings {
     let is_same =
         |shape: &Settings| shape.order() == order || (shape.order == 0 && order == Order::None);
@@ -297,8 +297,8 @@ impl Defect {
         }
     }
 
-    /// Returns the forward rules `good`, with this defect if it concerns them. `queue` is the queue
-    /// that the subscription belongs to.
+    /// Injects this defect into the valid forward rules `good`, if it is a defect of forward rules.
+    /// `queue` is the subscription's own queue.
     pub fn forward(self, good: Forward, queue: &str) -> Forward {
         match self {
             Defect::Forward(0) => Forward {

@@ -21,11 +21,11 @@ pub enum Begin {
     Earliest,
     Unspecified,
     Latest,
-    /// A position in the stored range or just outside it. The value divided by 256 says how far
-    /// along.
+    /// A position in the stored range or just outside it. The value picks it, from 0 for the lowest
+    /// position to 255 for the highest.
     Position(u8),
-    /// The publish time of a message, plus an offset in milliseconds. The first value divided by
-    /// 256 says how far along the queue the message is.
+    /// The publish time of a message, plus an offset in milliseconds. The first value picks the
+    /// message, from 0 for the oldest to 255 for the newest.
     Time(u8, i64),
     Unknown,
 }
@@ -54,9 +54,9 @@ pub fn revision() -> impl Strategy<Value = Revision> {
 }
 
 impl Begin {
-    /// Turns this choice into a subscription's start position. Uses `Latest` while the state
-    /// machine may still store obsolete messages unknown to the model, because they do not affect
-    /// that start.
+    /// Turns this choice into a subscription's start position. The state machine may still store
+    /// obsolete messages that the model does not know. While it may, this returns `Latest`, which
+    /// does not depend on them.
     fn start(self, queue: Option<&Queue>) -> Start {
         let of = |kind: StartKind, at| Start {
             kind: kind.into(),
@@ -312,8 +312,8 @@ pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
     })
 }
 
-/// The coverage cases for reused names. They are rarer than the others, because one history has to
-/// use a name, delete it and create it again.
+/// The coverage cases for reused queue and subscription names. These cases are rare, because a
+/// single history must use a name, delete it and create it again.
 pub const RECREATION_CASES: [&str; 2] = [
     "a queue goes on under its name",
     "a subscription goes on with the tokens",

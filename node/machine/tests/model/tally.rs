@@ -77,8 +77,8 @@ fn reply_case(reply: &Reply) -> &'static str {
             match (is_duplicate.contains(&true), is_duplicate.contains(&false)) {
                 (false, _) => "new messages",
                 (true, false) => "known messages",
-                // Duplicates detected by sequence number always come first in a batch, so one that
-                // follows a new message was detected by its id.
+                // Duplicates detected by sequence number always come first in a batch. So a
+                // duplicate that follows a new message must have been detected by its message id.
                 _ if is_duplicate.windows(2).any(|pair| !pair[0] && pair[1]) => "known by an id",
                 _ => "messages known in part",
             }

@@ -118,8 +118,8 @@ pub fn options() -> impl Strategy<Value = Twist> {
         .prop_map(
             |(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter, newer)| {
                 let (ready_limit, limits, single_active, normal_priority) = newer;
-                // Label the queues with priorities as AMQP queues, which by default drop unroutable
-                // dead letters.
+                // Label a queue as an AMQP queue if it has priorities. By default, AMQP queues drop
+                // unroutable dead letters.
                 let amqp = Label {
                     name: "amqp.durable".into(),
                     value: "true".into(),

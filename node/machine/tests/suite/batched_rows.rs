@@ -138,8 +138,8 @@ impl Load {
     }
 }
 
-/// The average rows accessed by a transaction that acknowledges, publishes, and writes one of
-/// 10,000 keys whose version it requires.
+/// The average number of rows that a transaction accesses. Each transaction acknowledges a message,
+/// publishes one, and does a compare-and-set on one of 10,000 keys.
 fn rows_per_transaction(version: u32) -> f64 {
     let mut seq = 0;
     let mut versions = vec![0; KEYS as usize];
@@ -237,7 +237,7 @@ fn per_key_state_migrates_to_paged_storage_while_log_entry_versions_are_mixed() 
 }
 
 /// With random keys, a tenth of the messages wait behind an earlier one with the same key. Each
-/// splits a stored range of positions, which costs extra rows.
+/// waiting message splits a stored range of positions, and so costs extra rows.
 #[test]
 fn message_with_a_random_key_accesses_at_most_5_storage_rows_on_average() {
     let random = |number: u64| {

@@ -79,8 +79,8 @@ impl Both {
         })
     }
 
-    /// Advances time until every waiting forwarded copy has been retried, including those that an
-    /// exchange creates as a result.
+    /// Advances time until every waiting forwarded copy has been retried. It takes two rounds,
+    /// because a retry through an exchange can create further copies.
     pub fn wait(&mut self) {
         for _ in 0..2 {
             self.time_ms += OUTBOX_RETRY_MS_MAX;

@@ -13,12 +13,12 @@ use quorate_machine::reply::Reply;
 use quorate_machine::work::Kind;
 use quorate_machine::{MemoryStore, read};
 
-/// The most storage rows that a Raft entry may touch. It exceeds the budget, because an entry
-/// finishes its current piece of work.
+/// The most storage rows that a Raft entry may touch. This is above the work budget, because an
+/// entry that reaches the budget still finishes its current piece of work.
 const ROWS_MAX: u64 = ENTRY_ROWS + ENTRY_ROWS / 2;
 const BATCH: u64 = 4096;
-/// Several consumers are needed, because each holds at most 1024 messages when a key may have
-/// several leases.
+/// When a key may have several leases, each consumer holds at most 1024 messages. Holding more
+/// messages takes several consumers.
 const CONSUMERS: u8 = 24;
 
 fn key_order_settings() -> Settings {
@@ -374,7 +374,7 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
 }
 
 /// A transaction may publish to one queue several times, and each publish may drop messages. The
-/// machine must report which publish dropped them, or the model confuses the publishes.
+/// state machine must report the drops per publish, or the model cannot tell the publishes apart.
 #[test]
 fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();

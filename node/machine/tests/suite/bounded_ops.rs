@@ -18,8 +18,8 @@ use quorate_machine::limits::{
 };
 use quorate_machine::message::{Message, attributes};
 
-/// The most storage rows that a Raft entry may touch: its budget, plus the longest batch that it
-/// has begun to delete.
+/// The most storage rows that a Raft entry may touch. That is the entry's work budget plus the rows
+/// of the longest batch, because a started batch deletion is always finished.
 pub const ROWS_MAX: u64 = 30_000;
 /// The most rows that a command other than a tick may touch.
 const COMMAND_ROWS: u64 = 17_000;
@@ -356,8 +356,8 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
     }
 }
 
-/// The message trace size limits to test: disabled, and so small that there are always events to
-/// evict.
+/// The size limits to test for the message trace. 0 disables tracing. The other limit is so small
+/// that there are always events to evict.
 const TRACES: [u64; 2] = [0, 64 * 1024];
 
 #[test]
@@ -455,7 +455,7 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
     );
 }
 
-/// Prints timings for the docs. The limit that it asserts holds only for a release build.
+/// Prints timings for the docs. The asserted time limit holds only for a release build.
 #[test]
 #[ignore = "a measurement, of a release build"]
 fn how_long_a_row_access_takes() {

@@ -28,9 +28,9 @@ const MANY_ROWS: u64 = 10_500;
 /// The most rows that message tracing adds to an entry.
 const TRACE_ROWS: u64 = 500;
 
-/// Applies each worst case to a copy of its state, followed by the ticks that it causes. For every
-/// Raft entry, calls `each` with the case's name, whether it is a tick, its row count, its row
-/// limit and its duration.
+/// Applies each worst case to a copy of its state, followed by the ticks that it causes. Calls
+/// `each` for every Raft entry, with the case's name, whether the entry is a tick, and the entry's
+/// row count, row limit and duration.
 fn apply_all(
     worlds: &Worlds,
     clock: Clock,
@@ -75,7 +75,7 @@ fn log_entries_stay_within_the_row_access_limit_at_maximum_fan_out() {
     assert!(too_many.is_empty(), "{too_many:?}");
 }
 
-/// Prints timings for the docs. The limit that it asserts holds only for a release build.
+/// Prints timings for the docs. The asserted time limit holds only for a release build.
 #[test]
 #[ignore = "a measurement, of a release build"]
 fn how_long_entries_take_at_maximum_fan_out() {
@@ -181,8 +181,8 @@ fn with_unscanned_backlog(names: [&str; 3]) -> World {
     world
 }
 
-/// If the rows of pending scans outlived their queues, they would accumulate, and one tick would
-/// have to visit them all.
+/// Deleting a queue must delete the rows that track its subscriptions' pending scans. Otherwise
+/// those rows would accumulate, and one tick would have to visit them all.
 #[test]
 fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() {
     let mut world = with_unscanned_backlog(["first", "second", "third"]);

@@ -335,7 +335,7 @@ fn routed_publish(subject: &str, messages: u64) -> Op {
 }
 
 /// A transaction like [`routed_publish`], plus the maximum number of KV writes of the maximum size.
-/// They overwrite each other, because reading the old values costs work too.
+/// The writes all go to one key, so that each must also read an old value.
 fn routed_and_put(subject: &str, messages: u64) -> Op {
     let Op::Transact(transact) = routed_publish(subject, messages) else {
         unreachable!()

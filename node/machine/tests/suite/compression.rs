@@ -383,8 +383,8 @@ fn format_version_5_entries_reject_compression() {
     )));
 }
 
-/// Only decodes the golden file and does not compare encodings, because a newer compressor may
-/// write other bytes.
+/// Only decodes the golden file. The encoded bytes are not compared, because a newer compressor may
+/// produce different ones.
 #[test]
 fn golden_compressed_entry_still_yields_its_messages() {
     let mut store = set_up([

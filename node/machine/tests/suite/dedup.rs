@@ -144,8 +144,8 @@ fn reopening_a_session_fences_the_old_producer() {
     );
 }
 
-/// If an earlier producer could resume, two clients could share sequence numbers and get receipts
-/// for messages that were never stored.
+/// If a replaced producer could resume its session, two clients could share sequence numbers and
+/// get receipts for messages that were never stored.
 #[test]
 fn only_the_latest_producer_can_resume_a_session() {
     let mut world = World::with_queue(Order::None);

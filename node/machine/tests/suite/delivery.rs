@@ -6,8 +6,9 @@ use quorate_machine::command::{Order, Outcome};
 use quorate_machine::effect::Lease;
 use quorate_machine::read::{held, lease_messages, lease_part};
 
-/// A stream that registers and then reads the state must learn of every lease exactly once: from
-/// that read, or from the effects of a later entry.
+/// A consumer's stream first registers for new leases, then reads its existing leases from the
+/// state. It must see each lease exactly once: either in that read, or in a later Raft entry's
+/// effects.
 #[test]
 fn lease_tokens_distinguish_a_consumers_existing_leases_from_those_granted_later() {
     let mut world = World::with_queue(Order::None);

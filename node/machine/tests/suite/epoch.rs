@@ -59,8 +59,8 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
     }
 }
 
-/// A reader beyond the surviving messages waits at its position, and is later told which range is
-/// missing.
+/// After a data loss, a reader may be positioned beyond the surviving messages. It waits there, and
+/// is later told which range of positions is missing.
 #[test]
 fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     let mut world = World::with_queue(Order::None);
@@ -80,7 +80,8 @@ fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     assert_eq!(page.messages[0].position, FROM);
 }
 
-/// Limits count messages, not positions, and skipped positions hold none.
+/// Queue limits count messages, not positions. Positions skipped after a data loss hold no
+/// messages.
 #[test]
 fn skipped_positions_do_not_count_towards_queue_limits() {
     let mut world = World::with_queue(Order::None);

@@ -256,7 +256,8 @@ fn expired_message_does_not_loop_between_queues_that_dead_letter_to_each_other()
     assert_eq!((world.stat().length, world.stat().last_position), (0, 2));
 }
 
-/// How many messages reach the end of a chain of queues that each let them expire.
+/// Sends a message through a chain of `deaths` queues, each of which expires it and dead-letters it
+/// to the next. Returns how many messages reach the end.
 fn arrivals_after_expiries(deaths: usize) -> usize {
     let declare = |nth: usize| {
         let next = DeadLetter {

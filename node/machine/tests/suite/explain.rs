@@ -154,7 +154,7 @@ fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
     assert_eq!(obstacles(&world)[0], active);
 }
 
-/// A message that is suspected of crashing consumers waits for one that holds no lease.
+/// A message that is suspected of crashing consumers waits for a consumer that holds no lease.
 #[test]
 fn explain_command_reports_a_suspected_poison_message_awaiting_an_idle_consumer() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);

@@ -1,5 +1,5 @@
-//! Pins the fields, operations and enum values of each format version. An older release would
-//! silently drop any that were added.
+//! Pins the fields, operations and enum values of each format version. Nothing may be added to a
+//! released version, because an older release would silently drop the addition.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -61,8 +61,8 @@ fn operation_fields() -> Vec<String> {
     each.chain([list]).collect()
 }
 
-/// Rust names are not stored, so a type may be renamed. The golden file keeps the name it was
-/// released with.
+/// Maps current Rust names to the names that the golden file was released with. Renaming is
+/// allowed, because names are not part of the stored format.
 fn with_released_names(field: &str) -> String {
     const RELEASED: [(&str, &str); 6] = [
         ("tombstones", "formers"),
@@ -108,7 +108,8 @@ fn fields_of_each_format_version_match_the_recorded_list() {
     let kept = crate::common::golden(&format!("v{FORMAT_VERSION}.fields"), &written);
     for version in 1..FORMAT_VERSION {
         let earlier = crate::common::golden(&format!("v{version}.fields"), "");
-        // Ignore the `oneof` list, which grows. Each operation also has a line of its own.
+        // Ignore the `oneof` line, because its list of tags grows with each new operation. Every
+        // operation is also checked on a line of its own.
         let is_gone = |field: &&str| !found.contains(*field) && !field.contains("oneof = \"Verb\"");
         let gone: Vec<&str> = earlier.lines().filter(is_gone).collect();
         assert!(gone.is_empty(), "version {version} has these: {gone:#?}");

@@ -362,8 +362,9 @@ fn a_refused_transaction_forwards_nothing() {
     );
 }
 
-/// When large messages expire together, no entry copies more than its budget allows. The bodies are
-/// kept until they are copied, although no subscription needs them, and are deleted afterwards.
+/// When large messages expire together, no Raft entry forwards more than its work budget allows.
+/// Although no subscription needs the bodies any more, they are kept until they are forwarded, and
+/// deleted afterwards.
 #[test]
 fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() {
     let mut world = world(

@@ -345,8 +345,8 @@ pub fn publish_varied_messages() -> Vec<Op> {
     ]
 }
 
-/// Commands that leave a parked key, a key whose consumer may lease more of its messages, and an
-/// individually parked message.
+/// Commands that leave three things in the state: a parked key, a key whose holder may lease more
+/// of that key's messages, and an individually parked message.
 pub fn park_messages() -> Vec<Op> {
     let at = |position, token| Delivery {
         consumer: 4,
@@ -443,8 +443,8 @@ pub fn modify_queues() -> Vec<Op> {
     ]
 }
 
-/// A transaction that parks a message, removes it from the parked messages, and would cancel it if
-/// it were delayed.
+/// A transaction that parks a message and then takes it from the parked messages. It also cancels
+/// the message with `if_delayed`, which has no effect here.
 pub fn take_parked_transaction() -> Op {
     let queue = || "strict".to_owned();
     let subscription = "default".to_owned();

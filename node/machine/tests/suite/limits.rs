@@ -45,7 +45,8 @@ pub fn of_tenant(tenant: char) -> Message {
     }
 }
 
-/// A queue with these limits, and one message for each letter of `tenants`, which names its tenant.
+/// Creates a queue with these limits, and publishes one message per letter of `tenants`. The letter
+/// is the message's tenant.
 fn world_with_limits(options: SubOptions, tenants: &str) -> World {
     let mut world = World::with_queue(Order::None);
     world

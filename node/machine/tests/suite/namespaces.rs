@@ -247,8 +247,8 @@ fn positions_are_not_reused_after_a_namespace_tombstone_is_evicted() {
             .for_each(|outcome| drop(outcome.expect("carried out")));
     }
     world.unchecked = false;
-    // The tombstone of the deleted namespace with the lowest name was evicted, so every name
-    // without a tombstone starts above that namespace's positions.
+    // There were too many tombstones, so the one for `n00000` was evicted. Every namespace without
+    // a tombstone now starts above the positions that `n00000` used.
     for (name, first) in [("n00000", 3), ("new", 3), ("n00007", 3)] {
         let outcomes = world.entry(vec![
             put(name, 0, Some(Quotas::default())),

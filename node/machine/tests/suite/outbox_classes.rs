@@ -1,5 +1,5 @@
-//! Tests that a dead letter or forwarded copy that is blocked by its own route or content waits
-//! without holding up the others.
+//! Tests that one blocked dead letter or forwarded copy does not hold up the others, when the cause
+//! is its own route or content.
 
 use prost::Message as _;
 use quorate_machine::command::{

@@ -87,8 +87,8 @@ fn job_discarding_parked_messages_skips_those_published_after_it_started() {
     assert_eq!(world.stat().parked, 1, "the job is over");
 }
 
-/// A redriven message is parked again while the job runs, and is then stored in one range with
-/// parked messages beyond the job's end.
+/// A redriven message is parked again while the job runs. It then shares a stored range with parked
+/// messages that lie beyond the job's end position. The job must still finish.
 #[test]
 fn redrive_job_ends_even_if_messages_are_parked_again() {
     let mut world = world_with_parked(&["a", "b"]);

@@ -26,13 +26,13 @@ use crate::partitions::{Parcel, Placing, Way, partition, plain};
 
 const REJECTED: &str = "$rejected-steps";
 
-/// The partition that stores a fan-in's or event's state, and the context in which a change to it
-/// is applied.
+/// The partition that stores the state of a fan-in or event, with context for applying a change to
+/// that state.
 struct Home {
     /// The partition's name, as `namespace@partition`.
     namespace: String,
-    /// Whether this change to a fan-in or event was already confirmed to the client, so that it can
-    /// no longer be rejected.
+    /// Whether this change to a fan-in or event was already confirmed to the client. A confirmed
+    /// change can no longer be rejected.
     is_accepted: bool,
     /// Whether the same transaction both waits for the event and signals it.
     is_paired: bool,
@@ -98,8 +98,8 @@ fn find_conflict(join: &Join, record: Option<&Record>) -> Option<String> {
 }
 
 impl Naive {
-    /// Applies a transaction's change to a fan-in or event, or relays it to the partition that
-    /// stores that state.
+    /// Applies a transaction's change to a fan-in or event. If another partition stores the fan-in
+    /// or event, relays the change there instead.
     pub(crate) fn join(
         &mut self,
         namespace: &str,
@@ -124,7 +124,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Applies a change to a fan-in or event that another partition has relayed.
+    /// Applies a change to a fan-in or event, after another partition has relayed the change here.
     pub(crate) fn receive_join(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
         if join.removes {
             return self.receive_removal(namespace, join);
@@ -178,8 +178,8 @@ impl Naive {
         )
     }
 
-    /// The message to publish when a wait for an event ends, if it is not stored as a delayed
-    /// message. `None` if its queue was purged or deleted.
+    /// Builds the message that ends a wait for an event, for a wait that has no delayed message as
+    /// its timer. `None` if the target queue was purged or deleted.
     fn untimed_waiter_message(&self, home: &Home, then: &Value) -> Option<Message> {
         let is_current = then["epoch"].is_null()
             || then["epoch"] == self.queue_epoch(home, text(&then["queue"]));
@@ -192,8 +192,8 @@ impl Naive {
         })
     }
 
-    /// Reads the stored state of the `Join`'s fan-in or event. The error says why the `Join`
-    /// conflicts with it.
+    /// Reads the stored state of the `Join`'s fan-in or event. Fails with a reason if the `Join`
+    /// conflicts with that state.
     fn record(&self, home: &Home, join: &Join) -> Result<Option<Record>, String> {
         let Some(kept) = self.kv.get(&path(&home.namespace, &join.key)) else {
             return Ok(None);
@@ -488,8 +488,8 @@ impl Naive {
         Ok(Record::new("waiting", then))
     }
 
-    /// Updates an event's record when the delayed message that serves as its timer is rescheduled.
-    /// Returns when the timer is due.
+    /// An event's timeout is stored as a delayed message. When that message is rescheduled, this
+    /// updates the event's record to match. Returns the new due time.
     pub(crate) fn move_timeout(
         &mut self,
         command: &Reschedule,

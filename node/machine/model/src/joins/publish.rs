@@ -32,9 +32,9 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 }
 
 impl Naive {
-    /// Publishes the message that a fan-in or event triggers. If the change is already confirmed to
-    /// the client, the message waits in an outbox when its queue rejects it or earlier messages are
-    /// waiting.
+    /// Publishes the message that a fan-in or event triggers. If the triggering change was already
+    /// confirmed to the client, the publish must not fail. The message then waits in an outbox if
+    /// its queue rejects it or earlier messages are waiting.
     pub(super) fn publish_join_message(
         &mut self,
         home: &mut Home,
@@ -89,9 +89,9 @@ impl Naive {
         positions
     }
 
-    /// Sets the timer of a wait for an event, by storing its message as a delayed one in this
-    /// partition. Returns whether the message belongs to another partition, or `None` if no timer
-    /// is set.
+    /// Starts the timeout of a wait for an event, by storing the timeout message as a delayed
+    /// message in this partition. Returns whether that message belongs to another partition, or
+    /// `None` if no timer was set.
     pub(super) fn set_timer(
         &mut self,
         home: &mut Home,

@@ -42,8 +42,8 @@ impl Record {
         }
     }
 
-    /// Parses a KV value as a fan-in or event; `None` if it is neither. A record can publish on
-    /// timeout only if the state machine wrote it, rather than a client.
+    /// Parses a KV value as a fan-in or event; `None` if it is neither. A value written by a client
+    /// never publishes on timeout. Only values written by the state machine do.
     pub(super) fn of(kept: &Kept) -> Option<Self> {
         let mut record = match serde_json::from_slice(&kept.value).ok()? {
             Value::String(kind) if ["delivered", "relayed"].contains(&kind.as_str()) => {

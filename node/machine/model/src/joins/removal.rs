@@ -17,8 +17,8 @@ impl Naive {
         self.kv.get(&path(namespace, key)).and_then(Record::of)
     }
 
-    /// Relays the deletion of a fan-in or event, or the cancellation of a wait, to partition 0,
-    /// unless the key has a value in this partition. Returns whether it was relayed.
+    /// Relays the deletion of a fan-in or event, or the cancellation of a wait, to partition 0.
+    /// Does nothing if `key` has a value in this partition. Returns whether it relayed.
     fn relay_removal(
         &mut self,
         namespace: &str,
@@ -102,8 +102,8 @@ impl Naive {
         self.put(namespace, put, false, true)
     }
 
-    /// Before an event's record is deleted, turns its waiting message into a delayed message in
-    /// that message's own partition, so that the wait still times out.
+    /// Keeps a pending wait's timeout alive when the event's record is about to be deleted. The
+    /// timeout message becomes an ordinary delayed message in the partition that it belongs to.
     fn detach_waiter(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
         let Some(Record { kind, body }) = self.join_record_at(namespace, &put.key) else {
             return Ok(());

@@ -10,8 +10,8 @@ use crate::naive::Naive;
 use crate::namespaces::{parts, path};
 
 impl Naive {
-    /// Reschedules a wait for an event whose timeout is not stored as a delayed message, or cancels
-    /// it if `due_ms` is 0. Returns whether there is such a wait.
+    /// Reschedules a wait for an event, or cancels the wait if `due_ms` is 0. Handles only waits
+    /// that have no delayed message as their timer, and returns whether it found one.
     pub(crate) fn reschedule_untimed(
         &mut self,
         namespace: &str,

@@ -21,8 +21,8 @@ pub struct Cut {
     /// Whether this partition delivers nothing until partition 0 has finished the messages from
     /// before the partitioning.
     pub is_held: bool,
-    /// Partition 0's next lease token when it finished the messages from before the partitioning.
-    /// No later lease has a lower token.
+    /// The lower bound for new lease tokens. It is the token that partition 0 had reached when it
+    /// finished the messages from before the partitioning.
     pub token_floor: u64,
 }
 
@@ -32,8 +32,8 @@ impl Sub {
         self.is_paused || self.cut.is_held
     }
 
-    /// Whether the selector's range has a parked message from before the partitioning that the
-    /// other partitions no longer wait for.
+    /// Whether the selector covers a parked message that newer messages may have overtaken. Such a
+    /// message predates the partitioning, and the other partitions no longer wait for it.
     pub(crate) fn has_overtaken_parked(&self, selector: &Selector) -> bool {
         let is_selected = |position| {
             position >= selector.from_position
@@ -56,8 +56,8 @@ impl Sub {
         };
     }
 
-    /// The first message from before the partitioning that the other partitions wait for. One check
-    /// skips at most `skips_left` parked messages.
+    /// The new partitions wait for the messages from before the partitioning. Returns the first
+    /// position that they still wait for, skipping at most `skips_left` parked messages.
     fn first_awaited_old_position(&self, skips_left: &mut u64) -> Option<u64> {
         let unchecked = self.cut.checked..self.cut.position;
         let unfinished = self.open().filter(|row| row.at != At::Done);
@@ -89,8 +89,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Makes new keyed subscriptions wait for partition 0's old messages too, if an existing
-    /// subscription is still waiting for them.
+    /// After a queue is partitioned, key-ordered subscriptions wait until partition 0 has finished
+    /// the older messages. If any still waits, this makes newly created ones wait too.
     pub(super) fn extend_cut(&mut self, before: &Definition) {
         let position = before.subs.iter().map(|sub| sub.cut).max().unwrap_or(0);
         for (name, sub) in &mut self.subs {
@@ -136,8 +136,8 @@ impl Naive {
             return;
         };
         let (namespace, name) = parts(&place);
-        // Ignore a refusal: if an outbox to another partition is full, the next check tells the
-        // other partitions to start delivering.
+        // Ignore a refusal, which a full outbox to another partition can cause. The next check
+        // tries again to tell the other partitions to start delivering.
         let _ = self.atomically(|own| {
             if own
                 .queue_in_any_partition(namespace, name)?

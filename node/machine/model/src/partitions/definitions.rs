@@ -61,8 +61,8 @@ fn differing_subs(one: &Definition, other: &Definition) -> Vec<String> {
 }
 
 impl Naive {
-    /// Whether this is a partition other than 0, which accepts relayed queues and subscriptions
-    /// regardless of its quotas.
+    /// Whether quotas are ignored when queues and subscriptions are created here. Partitions other
+    /// than 0 must accept whatever definitions partition 0 relays.
     pub(crate) fn is_exempt_from_definition_quotas(&self, namespace: &str) -> bool {
         let partition = quorate_terms::partitions::split(namespace).1;
         self.version() >= quorate_machine::versions::JOINS && partition > Some(0)

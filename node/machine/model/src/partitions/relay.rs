@@ -18,8 +18,8 @@ use crate::publish::split_messages;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Marker {
     next: u64,
-    /// The sequence numbers of the messages in the last accepted relay that this partition relayed
-    /// on to another one.
+    /// If the last accepted relay had messages that this partition passed on to a third partition:
+    /// the sequence numbers of those messages.
     onward: Option<Span>,
     /// The sequence numbers of the relayed batches that were accepted out of order, one list per
     /// relay command.
@@ -146,8 +146,8 @@ impl Naive {
         taken
     }
 
-    /// Keeps a deleted queue's relay progress markers from before version 7, so that its messages
-    /// are not received twice.
+    /// When a queue is deleted, keeps its relay progress from before format version 7 under the
+    /// queue's name. Otherwise relayed messages could be received twice.
     pub(crate) fn keep_legacy_relay_markers(&mut self, queue: u64, name: &str) {
         for (&(space, id, source, cargo), marker) in &self.transit.markers {
             if self.has_joins && id == queue && cargo == Cargo::Unplaced {
@@ -195,8 +195,8 @@ impl Naive {
         })
     }
 
-    /// Rejects messages already assigned to this partition until both partitions have the same
-    /// queue, and this one has applied all its definition changes.
+    /// Checks that this partition is ready for messages that the sender assigned to it. Its queue
+    /// must be the same queue as the sender's, and its queue definition must be at least as new.
     fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
         let row = self.queue(&command.namespace, &command.queue)?.partitioning;
         if command
@@ -330,8 +330,8 @@ impl Naive {
             );
             return self.deliver(namespace, name, &decoded).map(|_| true);
         }
-        // Even a queue without priorities accepts messages that have one, because their publish can
-        // no longer be rejected.
+        // Accept messages with a priority even if the queue has no priorities. They were already
+        // confirmed to the publisher, so it is too late to reject them.
         self.transit.is_joining = parcel.is_join;
         let address = parcel.address.as_deref().cloned();
         let stored = self.with_address(address, |own| own.publish_to(namespace, name, messages, 0));

@@ -358,8 +358,8 @@ impl Naive {
         Ok(())
     }
 
-    /// Rejects a transaction that combines KV keys with a lease whose queue partitions keys
-    /// differently from the namespace.
+    /// Rejects a transaction that uses both KV keys and a lease, if the lease's queue is
+    /// partitioned differently from the namespace's KV.
     pub(crate) fn check_local_keys(&mut self, command: &Transact) -> Result<(), Refusal> {
         let mut used = Vec::from_iter(command.put.iter().map(|put| &put.key));
         let mut leased = Vec::from_iter(command.settle.iter().map(|lease| &lease.queue));

@@ -125,12 +125,13 @@ pub struct Transit {
     /// How far each outbox of another partition has been received. Keyed by namespace id, queue id
     /// (or 0), source partition and kind of item.
     pub(super) markers: BTreeMap<(u32, u64, u32, Cargo), Marker>,
-    /// How far partition 0 has received relayed messages whose queue does not exist in their source
-    /// partition. Keyed by namespace id, source partition and queue name.
+    /// Partition 0's progress in receiving messages from partitions that lack the target queue.
+    /// Keyed by namespace id, source partition and queue name.
     pub(super) passed: BTreeMap<(u32, u32, String), u64>,
     /// The highest `Relay::floor` received, by namespace id and source partition.
     pub(super) floors: BTreeMap<(u32, u32), u64>,
-    /// The partitions that are down, which messages without a key avoid, by namespace id.
+    /// The partitions that are down, by namespace id. Messages without a key are not placed in
+    /// them.
     pub(super) avoided: BTreeMap<u32, Vec<u32>>,
     /// When each outbox to another partition was created or last had delivered items removed. 0
     /// before format version 7.
@@ -141,10 +142,11 @@ pub struct Transit {
     pub(crate) is_joining: bool,
     /// Set while a workflow step is republished, so that its message id is not deduplicated.
     pub(crate) allows_duplicates: bool,
-    /// The partition that relayed the current change to a fan-in or event, if it still has earlier
-    /// messages to relay to the queue that the change publishes to.
+    /// Set while a relayed change to a fan-in or event is applied: the partition that sent it. Set
+    /// only if that partition still has earlier messages to relay to the change's target queue.
     pub(crate) behind: Option<u32>,
-    /// Whether the message being published replaces the delayed copy that served as its timeout.
+    /// Whether the message being published ends a wait for an event, and replaces the delayed
+    /// message that served as the wait's timer.
     pub(crate) replaces_timer: bool,
     /// Who publishes the messages being stored: a client, an outbox or a forward rule.
     pub(crate) source: Source,

@@ -14,7 +14,7 @@ use crate::naive::{At, Naive, Row, take_step};
 use crate::namespaces::path;
 use crate::partitions::{Parcel, Source, Way, partition};
 
-/// A workflow step's message, for whose outcome a workflow run waits.
+/// A message that carries a workflow step. The calling workflow run waits for the step's outcome.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// The id of the queue that holds the workflow step's message.
@@ -186,8 +186,8 @@ impl Naive {
         Ok(positions)
     }
 
-    /// Tells a workflow run that its step's message was dropped while being relayed, because the
-    /// step's queue was deleted.
+    /// Tells a workflow run that its step is lost. This happens when the step's queue is deleted
+    /// while the step's message is being relayed.
     pub(crate) fn report_lost_step(&mut self, parcel: &Parcel) {
         let here = bind(&parcel.way.namespace, parcel.way.source);
         if let Some(step) = parcel
@@ -204,8 +204,8 @@ impl Naive {
         }
     }
 
-    /// After a seek, moves the awaited workflow steps from the position `start` on to the
-    /// subscription's new id.
+    /// After a seek, moves awaited workflow steps to the subscription's new id. Only steps at or
+    /// after position `start` move.
     pub(crate) fn migrate_awaited_steps_from(
         &mut self,
         queue: u64,
@@ -307,8 +307,7 @@ impl Naive {
         }
     }
 
-    /// Appends a step's outcome to the journal of the workflow run that waits for it, unless the
-    /// run has ended.
+    /// Appends a step's outcome to the calling workflow run's journal, unless the run has ended.
     pub(crate) fn receive_outcome(&mut self, StepOutcome { caller, entry, .. }: StepOutcome) {
         if let Some(queue) = self
             .queues

@@ -1,5 +1,5 @@
-//! Workflow runs in the reference model. Each run has its whole journal from its start, and the
-//! model keeps it until its queue is deleted.
+//! Workflow runs in the reference model. The model keeps each run's whole journal until the
+//! workflow's queue is deleted.
 
 mod calls;
 pub(crate) mod compare;
@@ -46,8 +46,8 @@ pub struct Run {
     pub entries: Vec<Entry>,
     /// How many journal updates (`Record`) workers have applied to the workflow run.
     pub records: u64,
-    /// The ids of the signals that the run has received, each with its journal entry's number and
-    /// the time when it may be forgotten.
+    /// Maps the id of each received signal to the number of its journal entry, and to the time
+    /// after which the id may be forgotten.
     pub signal_ids: BTreeMap<String, (u64, u64)>,
     /// What the run waited for when it was last suspended, and until when.
     pub waiting: (String, u64),
@@ -117,8 +117,8 @@ impl Run {
             .collect()
     }
 
-    /// Rejects a new journal entry if the entries of the kinds that `counts` selects have reached
-    /// the journal's limits.
+    /// Rejects a new journal entry if the journal has reached its limit on entries or bytes. Only
+    /// entries of the kinds that `counts` selects are counted.
     fn check_capacity(
         &self,
         counts: fn(EntryKind) -> bool,
@@ -202,8 +202,8 @@ impl Queue {
         !due.is_empty()
     }
 
-    /// Postpones a finished workflow run's expiry, because its unread signals cannot be forwarded.
-    /// Returns false if it has no such signals.
+    /// Postpones a finished workflow run's expiry while its unread signals cannot be forwarded.
+    /// Returns false if the run has no unread signal left to forward.
     pub(crate) fn postpone_run_expiry(&mut self, position: u64, now_ms: u64) -> bool {
         let run = self.run_mut(position);
         run.ended_ms = Some(now_ms);
@@ -232,8 +232,8 @@ impl Queue {
         }
     }
 
-    /// Ends the workflow runs whose queue messages were finished without a worker recording an
-    /// ending.
+    /// Ends each workflow run whose queue message has finished although no worker recorded the
+    /// run's end.
     fn end_finished_runs(&mut self, now_ms: u64) {
         for (position, run) in self
             .runs

@@ -52,8 +52,8 @@ impl Naive {
                 queue.check_messages(messages, attributes)?;
                 self.publish_step(namespace, name, messages, address)
             }
-            // If a plain queue has replaced the workflow, store the relayed signal there as an
-            // ordinary message, because it was already confirmed.
+            // The relayed signal was already confirmed to its sender, so it must not be lost. If a
+            // plain queue has replaced the workflow, store the signal as an ordinary message.
             AddressKind::Signal if is_relayed && !queue.settings.workflow() => {
                 self.with_address(None, |own| own.place(namespace, name, messages))
             }
@@ -116,8 +116,8 @@ impl Naive {
         }])
     }
 
-    /// Whether a relayed message has reached its workflow's partition, and either starts a child
-    /// run or is addressed to an unfinished run.
+    /// Whether a relayed message may be accepted ahead of blocked ones. It must have reached its
+    /// workflow's partition, and either start a child run or be addressed to an unfinished run.
     pub(crate) fn may_overtake(
         &mut self,
         namespace: &str,

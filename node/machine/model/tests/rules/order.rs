@@ -15,8 +15,8 @@ fn only_one_message_per_key_is_leased_at_a_time() {
     world.publish(&keyed_messages("aabb-a"));
     let one = world.attach("", 1, 9);
     let two = world.attach("", 2, 9);
-    // The first consumer attached before the second, and got the first message of every key. Each
-    // key's next message waits until that one is settled.
+    // Consumer 1 attached first, so it got the first message of every key. Each key's second
+    // message waits until the first is settled.
     assert_eq!(world.states("default"), "1r1r1r");
     world.settle_one(one, To::Ack, 1);
     // Key `a` has no lease any more, so the round-robin gives its next message to the next

@@ -40,8 +40,8 @@ pub struct World {
     pub clock_ms: u64,
     /// The result of applying the last Raft entry.
     pub last: Option<Applied>,
-    /// Skips the invariant check after each entry. It scans the whole state, which is too slow for
-    /// thousands of entries on a large one.
+    /// Skips the invariant check after each entry. The check scans the whole state, so it is too
+    /// slow for thousands of entries on a large state.
     pub unchecked: bool,
     /// Overrides the production limit on the storage rows that one Raft entry may touch.
     pub rows_max: Option<u64>,
@@ -51,8 +51,8 @@ pub struct World {
     pub naive: Option<quorate_model::naive::Naive>,
 }
 
-/// The text of a golden file. With `QUORATE_GOLDEN=write`, one that does not exist is written
-/// first.
+/// Reads a golden file. With `QUORATE_GOLDEN=write`, a missing file is first created from
+/// `written`.
 pub fn golden(name: &str, written: &str) -> String {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
@@ -165,7 +165,7 @@ impl World {
     }
 
     /// Like [`World::run`], but skips the invariant check and also returns the entry's duration.
-    /// That is `None` if it touches fewer than `rows_min` rows.
+    /// The duration is `None` if the entry touches fewer than `rows_min` rows.
     pub fn run_timed(
         &mut self,
         op: Op,

@@ -61,8 +61,8 @@ fn append(log: &Log, id: LogId, payload: &Bytes) {
 }
 
 impl OnDisk {
-    /// Writes `rows` to storage and flushes them, so that the measured Raft entry finds none in
-    /// memory.
+    /// Writes `rows` to storage and flushes them, so that the measured Raft entry cannot read any
+    /// of them from memory.
     fn new(rows: &MemoryStore) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(dir.path()).expect("it is empty");

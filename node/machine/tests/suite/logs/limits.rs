@@ -315,7 +315,8 @@ fn compaction_spares_little_once_half_of_the_quota_is_used() {
         value: "compact".into(),
     }];
     let value = "x".repeat(1 << 20);
-    // Both quotas have space for the largest batch, but only the lower one is more than half used.
+    // Both quotas leave space for the largest batch. The log uses more than half of the lower
+    // quota, but less than half of the higher one.
     for (quota_mib, kept) in [(41, 20), (39, 19)] {
         let mut world = World::with_log(LogSettings {
             configs: configs.clone(),

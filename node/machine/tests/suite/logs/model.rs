@@ -41,8 +41,8 @@ struct Model {
     producers: BTreeMap<u64, Producer>,
     is_compacted: bool,
     was_compacted: bool,
-    /// The records from before the subscription's creation that it must receive, and the offset
-    /// that follows them.
+    /// Once the subscription exists: the records that predate it and must be delivered to it, and
+    /// the offset after those records.
     subscribed: Option<(Vec<Record>, u64)>,
 }
 
@@ -366,8 +366,8 @@ impl Model {
         }
     }
 
-    /// Checks that each key's last stored value is its latest one. The read includes the batches
-    /// that a subscription keeps beyond the retention.
+    /// Checks that the last stored value of each key is the key's latest committed value. The check
+    /// includes batches that are past retention but still kept for a subscription.
     fn check_no_value_is_stale(&self, world: &World) {
         let page =
             read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists");
@@ -382,8 +382,8 @@ impl Model {
         );
     }
 
-    /// Removes whatever holds compaction back, and checks that it then leaves exactly the latest
-    /// value of each key.
+    /// Removes whatever holds compaction back. Then checks that compaction leaves exactly the
+    /// latest value of each key.
     fn finish(&mut self, world: &mut World) {
         let open = Vec::from_iter(
             self.producers

@@ -1,5 +1,5 @@
-//! Random histories of a worker on a compacted log, whose parked records are copied to a queue that
-//! fills up. They reach the byte quota, and may begin in format version 6.
+//! Random histories of a worker that consumes a compacted log. Parked records are forwarded to a
+//! queue that fills up. The histories reach the byte quota, and may begin in format version 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use crate::common::attach;
 const DEAD: &str = "dead";
 const KEYS: u8 = 3;
 const LARGE_BYTES: usize = 600_000;
-/// The namespace's byte quota. It is below the total size of all keys' latest values, so that
-/// forwarded copies need all the extra space that they are allowed.
+/// The namespace's byte quota. It is smaller than the latest values of all keys together. Forwarded
+/// copies therefore need all of their allowance above the quota.
 const QUOTA_BYTES: u64 = 1_500_000;
 const RETRY_MS: u64 = 3 * LAG_MS;
 
@@ -238,7 +238,8 @@ impl Model {
             read,
             BTreeSet::from_iter(self.latest.values().map(|it| it.0))
         );
-        // Allow some excess, because a batch is rewritten only once half of it is replaced.
+        // Allow up to twice the live bytes, because compaction rewrites a batch only once half of
+        // the batch is superseded.
         let live_bytes: usize = self.latest.values().map(|it| it.1).sum();
         let stored_bytes = read::namespace(&world.store, "default")
             .expect("it exists")

@@ -74,7 +74,8 @@ impl Cluster {
     /// Gives the consumer in partition `at` this credit, and returns the messages that it holds.
     fn lease_with_credit(&mut self, at: u32, credit: u32) -> Vec<Delivery> {
         let mut held = Vec::new();
-        // Attach twice, because an attach lists only the leases granted before it.
+        // Attach twice. The first attach causes the leases, but a response lists only the leases
+        // granted before its attach.
         self.run(at, attach(&partition_namespace(at), "jobs", credit))
             .ok();
         if let Ok(Reply::Attached(session)) =

@@ -1,4 +1,5 @@
-//! Tests transactions that publish through exchanges from a partition that has none.
+//! Tests transactions that publish through exchanges from a partition other than 0. Only partition
+//! 0 stores exchanges.
 
 use std::assert_matches;
 
@@ -281,8 +282,8 @@ fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered()
             cluster.routed_transaction(3, &[&[message.clone(), message]]),
         );
         cluster.drain();
-        // A queue that rejects when full stores the oversized messages one at a time, so that its
-        // limit still applies backpressure.
+        // With `OnFull::Reject`, the queue holds only one oversized message at a time. Its limit
+        // thus still applies backpressure.
         let stored = if on_full == OnFull::Reject { 1 } else { 2 };
         assert_eq!(
             cluster.bodies(home, "small"),

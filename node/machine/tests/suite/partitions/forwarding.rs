@@ -1,4 +1,4 @@
-//! Tests forward rules whose target is a queue that their partition lacks.
+//! Tests forward rules whose target queue does not exist in the forwarding partition.
 
 use quorate_machine::command::{Cargo, CreateSub, DeleteQueue, Forward, OnFull, Op, Settings};
 

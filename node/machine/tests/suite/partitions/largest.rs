@@ -118,8 +118,8 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
         )
     });
     let definitions = cluster.relay_of(0, 1, Cargo::Definitions);
-    // Repeat the relay command once per queue definition. A Raft entry applies only some
-    // definitions, and messages wait until all have arrived.
+    // Repeat the relay command once per queue definition. One Raft entry applies only some of the
+    // definitions, and the messages below are not accepted until all are applied.
     definitions
         .parcels
         .iter()
@@ -149,8 +149,8 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
 
     run(&mut cluster, "pass on", 0, widest_relay().into());
 
-    // Wait for the maximum number of events in `jobs`, whose many subscriptions make each publish
-    // expensive.
+    // Register the maximum number of waits for events. Each wait publishes to `jobs`, where the
+    // many subscriptions make a publish expensive.
     let waits = (0..TRANSACTION_PARTS_MAX).map(|number| wait(&number.to_string(), "jobs", 0));
     cluster.ok(3, steps(3, waits));
     let joins = cluster.relay_of(3, 0, Cargo::Joins);
