@@ -36,7 +36,8 @@ struct Order {
     id: u64,
 }
 
-/// How often each order was charged. Like a real bank, it outlives the programs.
+/// How often each order was charged. Like a real bank's records, these counts survive crashes of
+/// the simulated programs.
 type Bank = Rc<RefCell<BTreeMap<u64, u32>>>;
 
 fn main() -> ExitCode {

@@ -1,6 +1,6 @@
-//! Checks that each backup is readable and fresh, that each shard in it has the state hash that its
-//! replicas had at that log index, and that restoring it would neither lose nor repeat a relayed
-//! message.
+//! Checks that each backup is readable and up to date. Each shard's state hash in the backup must
+//! equal its replicas' hash at that log index. Restoring the backup must neither lose nor repeat a
+//! relayed message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

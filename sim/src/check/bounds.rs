@@ -24,11 +24,11 @@ const PROPOSER: u64 = 16 * MIB;
 const OUTBOX: u64 = 16 * MIB;
 /// A client process's limit, excluding one oversized message.
 const CLIENT: u64 = 64 * MIB;
-/// The limit for unflushed rows: two 32 MiB overlays, plus the overshoot of the entry that fills
-/// one.
+/// The memory limit for state rows that are not flushed yet. It allows two 32 MiB write buffers,
+/// plus the overshoot of the Raft entry that fills a buffer.
 const OVERLAYS: u64 = 160 * MIB;
-/// The limit for unwritten log records: the log's own limit, plus what is in flight when it is
-/// reached.
+/// The memory limit for unwritten log records. It allows the log's own limit, plus the records
+/// already in flight when that limit is reached.
 const LOG: u64 = 320 * MIB;
 
 /// The memory limits of a simulation run.
@@ -39,8 +39,8 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// The memory limit for a component. `single` is the size of its largest item, which may exceed
-    /// the usual budget on its own.
+    /// The memory limit for a component. `single` is the size of the largest item that the
+    /// component has held. One item may exceed the usual budget.
     fn limit_for(self, component: Component, single: u64) -> u64 {
         match component {
             // A node has one admission budget for messages, and an equal one for all other

@@ -16,8 +16,8 @@ use crate::world::{NodeHost, World};
 type Outcome = Result<(), String>;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// Delay before a replica's deletion is checked, so that its removal from the group has certainly
-/// been observed.
+/// How long to wait before checking that a deleted replica had left its Raft group. By then, the
+/// checker has certainly seen the membership change.
 const DELETION_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// A Raft group: its shard and its cluster id.
@@ -26,7 +26,7 @@ type Group = (u32, [u8; 16]);
 /// The state observed on running nodes so far. It is reset after a data loss.
 #[derive(Default)]
 pub(crate) struct Invariants {
-    /// Whether the simulation removes nodes, in which case a shard may lose members.
+    /// Whether the simulation removes nodes. If so, a shard's Raft group may lose members.
     may_shrink: bool,
     checked_at: Duration,
     catalogues: BTreeMap<u64, Catalogue>,
@@ -47,8 +47,8 @@ struct GroupState {
     /// The index and the voter count of the newest committed membership.
     voters: (u64, usize),
     applied: u64,
-    /// The revision and the number of applied sync commands of the shard's catalogue copy, by the
-    /// log index at which they were seen.
+    /// Observations of the shard's copy of the catalogue, by log index: the copy's revision, and
+    /// the number of sync commands applied.
     copies: BTreeMap<u64, (u64, u64)>,
 }
 
@@ -88,8 +88,8 @@ impl Invariants {
             .deleted
             .extract_if(.., |(at, ..)| now >= *at + DELETION_CHECK_DELAY)
         {
-            // A shard that fails to form is abandoned along with its members, which is safe because
-            // it never had data.
+            // A shard that fails to form is abandoned with its members still listed. Deleting their
+            // replicas is safe, because the shard never had data.
             let mut entries = self
                 .catalogues
                 .values()
@@ -134,8 +134,8 @@ impl Invariants {
             .or_insert_with(|| NodeProcess {
                 replicas: BTreeSet::new(),
                 // Allow for a few entries committed since the node started. Skip the very first
-                // check: the node may have run for long, so the commit index at its start is
-                // unknown.
+                // check, because the node may have started long before it. The commit index at the
+                // node's start is then unknown.
                 catch_up_to: replicas
                     .iter()
                     .filter(|_| !is_first)
@@ -176,8 +176,8 @@ impl Invariants {
         })
     }
 
-    /// Checks that a shard's copy of the catalogue matches the original at the same revision and
-    /// never goes back, and that no shard's Raft group is created twice.
+    /// Checks that a shard's copy of the catalogue matches the original at the same revision, and
+    /// never reverts to an older revision. Also checks that no shard's Raft group is created twice.
     fn check_catalogue_copy(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let state = shard.state().read();

@@ -7,13 +7,14 @@ use super::history_index::HistoryIndex;
 use crate::history::{Answer, Call, Event};
 use crate::summary::Counts;
 
-/// Simulations whose clients work at least this long must check the minimum counts in `FLOORS`.
+/// If clients work for at least this long, the run is inconclusive unless it reaches the minimum
+/// counts in `FLOORS`.
 const WORKLOAD_TIME_MIN: Duration = Duration::from_secs(60);
 /// The minimum numbers of writes, reads and deliveries to check against the log.
 const FLOORS: [(&str, u64); 3] = [("writes", 20), ("reads", 5), ("deliveries", 5)];
 
-/// Whether the clients have completed too few operations for the time they ran. Counts only
-/// responses that are always matched to a log entry.
+/// Whether the clients have completed too few operations, given how long they ran. Counts only the
+/// kinds of response that the checks can always match to a log entry.
 pub(crate) fn has_too_few_ops(events: &[Event], worked: Duration) -> bool {
     let past = HistoryIndex::of(events);
     let mut counts = [0, 0, past.deliveries.len() as u64];

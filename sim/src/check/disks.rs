@@ -13,8 +13,8 @@ use crate::world::{Hosted, World, find_leader};
 
 /// Ticks between checks.
 const CHECK_EVERY_TICKS: u64 = 20;
-/// Deadline for a leader with a full disk to transfer leadership, while a healthy successor is
-/// available.
+/// Deadline for a leader with a full disk to transfer leadership. It applies only while a healthy
+/// successor is available.
 const HAND_OVER_MAX: Duration = Duration::from_secs(6);
 /// Deadline for the leader to notice that a majority of disks is full.
 const REFUSE_MAX: Duration = Duration::from_secs(3);
@@ -22,13 +22,14 @@ const REFUSE_MAX: Duration = Duration::from_secs(3);
 const PURGE_MAX: Duration = Duration::from_secs(6);
 /// A follower that lags by fewer entries than this could take over as leader.
 const LAG_ENTRIES_MAX: u64 = 100;
-/// How large a purgeable log may stay, as a multiple of its size limit.
+/// How large a log may stay although it could be purged, as a multiple of the log's size limit.
 const BOUNDS_MAX: u64 = 3;
-/// Replaces `BOUNDS_MAX` while a snapshot is being sent, because the follower will need the log
-/// entries that follow the snapshot.
+/// Replaces `BOUNDS_MAX` while a snapshot is being sent. The leader must then also keep the log
+/// entries that the follower needs after the snapshot.
 const BOUNDS_MAX_BEHIND_SNAPSHOT: u64 = 4;
 
-/// When a condition that must not persist began, and under which leader.
+/// Times a condition that must not persist. Holds the leader under which the condition began, and
+/// the start time.
 #[derive(Debug, Default)]
 struct ConditionTimer(Option<(Lead, Duration)>);
 

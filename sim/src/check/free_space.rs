@@ -38,8 +38,8 @@ impl Shortages {
         }
     }
 
-    /// Checks that no publish both started and succeeded while all disks were low on space, once
-    /// the leader could know of the shortage.
+    /// Checks that no publish both started and succeeded while all disks were low on space. Allows
+    /// a grace period for the leader to notice the shortage.
     pub(super) fn check(&self, events: &[Event], report: &mut Report) {
         let mut begun = BTreeMap::new();
         for event in events {

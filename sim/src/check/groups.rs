@@ -1,5 +1,5 @@
 //! Determines which Raft group a replica belongs to. A data shard can have several groups over
-//! time: it is created anew if its first node loses its disk right away.
+//! time. If the shard's first node loses its disk right away, a new group is created.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,8 @@ use super::log::Node;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Group {
     pub(super) shard: u32,
-    /// All zeros for shard 0, which must never have a second Raft group.
+    /// The Raft group's cluster id. All zeros for shard 0, because that shard must never have a
+    /// second group.
     cluster_id: [u8; 16],
 }
 
@@ -45,8 +46,8 @@ pub(super) struct Groups(BTreeMap<(usize, u32), Replica>);
 
 impl Groups {
     /// Returns the Raft group of the replica that applied an entry, and whether that replica
-    /// replaces an earlier one on its node. Reads the identity file, because a replica applies
-    /// entries before the node lists it.
+    /// replaces an earlier one on its node. Reads the replica's identity file, because a replica
+    /// can apply entries before it appears in its node's list of replicas.
     pub(super) fn find(&mut self, node: Node, applied: &Applied<'_>) -> Option<(Group, bool)> {
         if applied.shard == 0 {
             return Some((Group::default(), false));

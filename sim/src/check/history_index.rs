@@ -116,8 +116,8 @@ impl QueueHistory<'_> {
         !self.deletes.is_empty()
     }
 
-    /// The history index of the first statistics response that shows the queue empty after its last
-    /// confirmed publish.
+    /// The history index of the first statistics response that shows the queue empty, after the
+    /// last confirmed publish to the queue.
     pub(super) fn drained_at_event(&self) -> Option<usize> {
         let last = self
             .sends
@@ -141,7 +141,7 @@ pub(super) struct HistoryIndex<'a> {
     /// The queue names that any client tried to delete.
     pub(super) deleted: BTreeSet<&'a str>,
     /// The queue and position of each message that was still parked when a data loss ended the
-    /// history, before the final peek could show it.
+    /// history. The run's final peek could not show these messages.
     pub(super) parked_at_end: Vec<(String, u64)>,
 }
 
@@ -339,8 +339,8 @@ impl<'a> HistoryIndex<'a> {
 }
 
 impl QueueHistory<'_> {
-    /// Marks rejected operations as unknown. If a queue was deleted, an earlier attempt may have
-    /// succeeded before the deletion.
+    /// Marks the outcome of rejected operations as unknown, for a queue that may have been deleted.
+    /// An earlier attempt of the same operation may have succeeded before the deletion.
     fn mark_refusals_unknown(&mut self, past: &HistoryIndex<'_>) {
         let is_refused = |op: &OpId| {
             let op = past.ops.get(op);
@@ -430,7 +430,7 @@ pub(super) fn queue_of(call: &Call) -> Option<&str> {
 pub(super) fn send_outcome(answer: Option<&Answer>) -> Fate {
     match answer {
         Some(Answer::Receipt { .. }) => Fate::Happened,
-        // The producer session was lost, and with it the outcome of any earlier attempt.
+        // The producer session is gone, so nobody can tell whether an earlier attempt succeeded.
         Some(Answer::Refused(reason))
             if ["RECEIPT_FORGOTTEN", "PRODUCER_FENCED", "UNKNOWN_PRODUCER"]
                 .contains(&reason.as_str()) =>
@@ -446,8 +446,8 @@ pub(super) fn send_outcome(answer: Option<&Answer>) -> Fate {
 pub(super) fn settle_outcome(answer: Option<&Answer>) -> Fate {
     match answer {
         Some(Answer::Done) => Fate::Happened,
-        // An earlier attempt may have succeeded and ended the lease, so that the retry finds it
-        // stale.
+        // `STALE_LEASE` proves nothing: an earlier attempt of this call may have succeeded and
+        // ended the lease.
         Some(Answer::Refused(reason)) if reason == "STALE_LEASE" => Fate::Unknown,
         Some(Answer::Refused(_) | Answer::NotDone(_)) => Fate::Absent,
         _ => Fate::Unknown,

@@ -1,8 +1,8 @@
 //! Checks that the client library never hands the application a message whose lease (visibility
 //! timeout) has expired, even after a process pause or a stalled connection.
 //!
-//! Leases expire by the cluster's clock, which under one leader may run up to 10% slower than the
-//! client's. The check therefore allows 10/9 of the lease's duration.
+//! Leases expire by the cluster's clock. Even without a leader change, that clock may run up to 10%
+//! slower than the client's. The check therefore allows 10/9 of the lease's duration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use super::log_effects::LogEffects;
 use super::report::Report;
 
 const CHECK: &str = "handed-over";
-/// A newly elected leader's timestamps may lag its predecessor's, which delays lease expiry by up
-/// to this much.
+/// Extra time allowed for a lease to expire. A new leader's timestamps may lag the previous
+/// leader's by up to this much.
 const SLACK: Duration = Duration::from_millis(300);
 
 /// Checks the first delivery of each lease. Returns how many were checked.
@@ -27,7 +27,8 @@ pub(super) fn check(
     let mut seen = BTreeSet::new();
     let mut judged = 0;
     for delivery in &past.deliveries {
-        // Check only the first delivery of a lease: by a later one, it may have been extended.
+        // Check only a lease's first delivery. The lease may have been extended before a later
+        // delivery.
         if !seen.insert((delivery.queue, delivery.token)) {
             continue;
         }
@@ -42,7 +43,8 @@ pub(super) fn check(
         else {
             continue; // the linearizability check reports this
         };
-        // A new leader's clock may be ahead of what the previous leader reported to this client.
+        // Skip the delivery if the leader has changed since the lease was granted. The new leader's
+        // clock may be ahead of the time that the previous leader reported to this client.
         let term = log
             .last_at(delivery.at)
             .and_then(|index| log.get(index))

@@ -108,7 +108,8 @@ impl CommittedLog {
         }
     }
 
-    /// Forgets a node's progress, because it has a new replica that starts from scratch.
+    /// Forgets which index a node has applied. Call it when the node gets a new replica, which
+    /// starts from scratch.
     pub(super) fn forget(&mut self, node: usize) {
         self.last.remove(&node);
     }

@@ -132,8 +132,8 @@ impl LogEffects {
         }
     }
 
-    /// Whether a command may concern this namespace. A session's commands name the namespace only
-    /// when the session opens.
+    /// Whether a command may concern this namespace. A command that names only a session always
+    /// may, because only the command that opens a session names its namespace.
     fn concerns(&self, op: &Op) -> bool {
         let namespace = match op {
             Op::OpenProducer(command) => Some(command.namespace.as_str()),
@@ -349,8 +349,8 @@ impl LogEffects {
                         .ok_or("NO_POSITION")
                         .map(|(position, duplicate)| {
                             let there = stored.and_then(|queue| queue.find(position));
-                            // If the same entry deleted the queue, there is nothing to compare
-                            // with.
+                            // If the same Raft entry deleted the queue, the stored message is gone
+                            // and cannot be compared.
                             let is_there =
                                 there.is_none_or(|row| is_same_message(row, &bytes, duplicate));
                             Stored {
@@ -461,7 +461,8 @@ impl LogEffects {
         }
     }
 
-    /// Whether the list of queues satisfied `is` after any entry from `from` to `to`.
+    /// Whether the predicate `is` held for the list of queues after any log entry from index `from`
+    /// to `to`.
     pub(super) fn any_listing_between(
         &self,
         from: u64,
@@ -542,8 +543,8 @@ pub(super) fn reason_code(refusal: &Refusal) -> &'static str {
     }
 }
 
-/// Whether `stored` is the message with these bytes or, for a duplicate, another message with the
-/// same id.
+/// Whether `stored` is the message encoded in `bytes`. If the publish was a duplicate, any message
+/// with the same id counts.
 fn is_same_message(stored: &naive::Message, bytes: &Bytes, duplicate: bool) -> bool {
     let id = || {
         Message::decode(bytes.clone())

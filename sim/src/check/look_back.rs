@@ -17,7 +17,8 @@ impl Checker {
     pub(super) fn check_history(&mut self) {
         let history = Rc::clone(&self.history);
         let mut sites = history.by_site();
-        // When an operator accepts data loss, the guarantees of earlier responses no longer hold.
+        // Drop the events from an accepted data loss onwards. Such a loss voids the guarantees of
+        // earlier responses.
         for (site, events) in &mut sites {
             let lost_at = self
                 .groups
@@ -26,8 +27,9 @@ impl Checker {
                 .find_map(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
-        // The linearizability check orders operations by one shard's log, so it stops when a
-        // namespace first moves. The other checks follow the namespace to its new shard.
+        // The linearizability check orders operations by one shard's log, so it covers a namespace
+        // only until the namespace first moves. The other checks follow the namespace to its new
+        // shard.
         let mut unmoved = sites.clone();
         for (site, events) in &mut unmoved {
             if let Some((_, left_at)) = self.moved.get(&**site) {

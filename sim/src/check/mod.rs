@@ -62,7 +62,7 @@ use groups::Group;
 /// Statistics on how much the checks of a run examined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CheckStats {
-    /// What the checks examined, which decides whether coverage is sufficient.
+    /// Counts of what the checks examined. Too low a count makes the run inconclusive.
     pub(crate) judged: Judged,
     /// The peak bytes held by each component, over all hosts.
     pub(crate) held: Counts,
@@ -96,8 +96,8 @@ pub(crate) struct Checker {
     /// For each namespace that a shard split has moved: its original shard, and when it left that
     /// shard.
     moved: BTreeMap<String, (u32, Duration)>,
-    /// The checks of cluster metadata. Set while the cluster has data shards and none is being
-    /// recovered.
+    /// The checks of cluster metadata. `None` if the cluster has no data shards, or while a shard
+    /// is being recovered.
     pub(crate) catalogue: Option<Invariants>,
     shortages: free_space::Shortages,
     report: report::Report,
@@ -131,8 +131,8 @@ impl Checker {
         }
     }
 
-    /// Records that a node's process applied an entry. The node itself calls this, so it must not
-    /// run the state machine.
+    /// Records that a node's process applied an entry. This runs inside the node, so it must not
+    /// invoke the state machine itself.
     pub(crate) fn on_applied(
         &mut self,
         node: usize,
@@ -192,8 +192,8 @@ impl Checker {
         self.report.shard = 0;
     }
 
-    /// After a shard split, moves a namespace's records of copied and scheduled messages to its new
-    /// shard, so that duplicates across the split are detected.
+    /// After a shard split, moves the checker's records of a namespace's copied and scheduled
+    /// messages to the new shard. Duplicates are then detected even across the split.
     fn transfer_records(&mut self, namespace: String, source: Group, target: Group) {
         let source = self.groups.get_mut(&source);
         let Some(from) = source.and_then(|group| group.replay.facts.get_mut(&namespace)) else {
@@ -224,8 +224,9 @@ impl Checker {
                 }
                 released.push((id, one));
             }
-            // A split's target shard is replayed after its source, and cannot become active in the
-            // same tick in which the source releases the namespaces.
+            // Hand the namespaces that a split released to its target shard. It is not too late for
+            // that: the target is replayed after the source, and never becomes active in the tick
+            // of the release.
             for (source, one) in released.extract_if(.., |(_, it)| it.split.target == shard) {
                 transfers.extend(one.split.names().map(|name| (name.to_owned(), source, id)));
                 group.replay.check_split_import(one, at, &mut self.report);
@@ -251,7 +252,8 @@ impl Checker {
         }
     }
 
-    /// Records that an operator accepted data loss in a shard, none of whose replicas is running.
+    /// Records that an operator accepted data loss in a shard. No replica of the shard is running
+    /// at this point.
     pub(crate) fn record_data_loss(&mut self, shard: u32, at: Duration) {
         self.replay(at);
         self.forked.entry(shard).or_default();

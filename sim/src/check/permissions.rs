@@ -18,8 +18,8 @@ const CHECK: &str = "permitted";
 struct Users {
     all: BTreeMap<String, (u64, u64, User)>,
     last_id: u64,
-    /// Only in a data shard: every version of a user that the shard has copied from shard 0, by id
-    /// and revision.
+    /// Every version of each user that this data shard has copied from shard 0, by user id and
+    /// revision. Empty for shard 0.
     copies: BTreeMap<(u64, u64), (String, User)>,
 }
 
@@ -127,8 +127,8 @@ impl Users {
     }
 }
 
-/// Whether `user` may run `op`. Only the guest's operations are modelled in detail; the rest
-/// require a cluster administrator.
+/// Whether `user` may run `op`. Only the operations that the simulated guest user sends are
+/// modelled in detail. All others require a cluster administrator.
 fn is_permitted(user: &User, op: &Op) -> bool {
     let (permission, namespace, queue) = match op {
         Op::CreateQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),

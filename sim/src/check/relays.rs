@@ -46,7 +46,8 @@ struct Stops {
 #[derive(Default)]
 pub(super) struct Relays {
     trips: BTreeMap<Trip, Stops>,
-    /// The partitions, as `namespace@partition`, that have lost data and are no longer followed.
+    /// The partitions that have lost data, as `namespace@partition`. Their relays are no longer
+    /// checked.
     lost: Vec<String>,
     /// How many messages their target partitions have received.
     pub(super) taken: u64,
@@ -182,8 +183,8 @@ impl Relays {
     }
 }
 
-/// Checks that every partition has the same queue definitions as partition 0, once no definition is
-/// being relayed. Returns how many were compared.
+/// Checks that every partition has the same queue definitions as partition 0. The check waits until
+/// no definition is being relayed. Returns how many definitions were compared.
 pub(super) fn check_definitions_match(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
     let model_of = |namespace: &str| {
         let holds = |model: &&&Naive| match stored(namespace) {

@@ -26,8 +26,8 @@ const INVARIANT: &str = "invariant";
 const REFERENCE: &str = "reference";
 const WORK: &str = "work";
 
-/// Each replayed entry adds this many rows to the budget for full state scans, which keeps their
-/// total cost linear in the length of the log.
+/// Each replayed entry adds this many rows to the budget for full state scans. The budget keeps the
+/// total cost of scans linear in the length of the log.
 const ROWS_PER_ENTRY: u64 = 256;
 
 /// The in-memory state machine and the reference model that replay the log.
@@ -48,8 +48,8 @@ pub(super) struct Replay {
     /// The next index to replay.
     next: Option<u64>,
     unchecked: u64,
-    /// Set once the model cannot predict the state machine: they disagreed, or the log went beyond
-    /// what is modelled.
+    /// Set once the reference model can no longer predict the state machine. Either the two
+    /// disagreed, or the log did something that is not modelled.
     diverged: bool,
     /// The last log index at which the reference model still matched the state machine.
     followed: u64,
@@ -133,8 +133,8 @@ impl Replay {
                 format!("after entry {index}: {problem}"),
             );
         }
-        // Deleted data stays in the store until later ticks sweep it, so first tell the reference
-        // model what is still there.
+        // Deleted data stays in the store until later ticks garbage-collect it. So first tell the
+        // reference model which deleted data is still stored.
         let same = compare::note_sweeps(&self.store, &mut self.naive).and_then(|()| {
             match &self.naive.splitting {
                 splitting if splitting.importing.is_some() => Ok(()),
@@ -190,8 +190,8 @@ impl Replay {
         self.naive.splitting.is_release_postponed = applied.replies == [Err(Refusal::Postponed)];
         let hints = Hints::of(&applied);
         let answers = self.naive.follow_with(&batch, &hints);
-        // Tell the reference model about unfinished sweeps of deleted data. Each is due at once,
-        // however many ticks it takes.
+        // Tell the reference model about unfinished garbage collection. While any is left, the next
+        // tick is due at once.
         let same = compare::answers(&applied, &answers, &self.naive)
             .and_then(|()| compare::note_sweeps(&self.store, &mut self.naive))
             .and_then(|()| compare::deadline(&applied, &self.naive))
@@ -258,8 +258,8 @@ impl Replay {
     }
 }
 
-/// The most rows that applying a log entry may touch: the budget after which it defers work, plus
-/// its own commands, plus the work that it has already begun.
+/// The most rows that applying a log entry may touch. This is the sum of the entry's work budget,
+/// the cost of its commands, and one piece of work begun before the budget ran out.
 fn rows_max() -> u64 {
     quorate_simpoint::entry_rows(ENTRY_ROWS) + ENTRY_WEIGHT + ENTRY_ROWS
 }

@@ -16,7 +16,8 @@ const BACK: &str = "nothing-goes-back";
 const MARKS: &str = "marks";
 const INVARIANT: &str = "invariant";
 
-/// Ticks between comparisons of the Raft indexes, which cost more than the other checks.
+/// Ticks between comparisons of the Raft indexes. These comparisons cost more than the other
+/// checks.
 const MARKS_EVERY: u64 = 10;
 /// How often one node's whole state is checked.
 const SCAN_EVERY_MS: u128 = 250;
@@ -63,7 +64,8 @@ impl Watch {
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         let at = world.elapsed();
         self.ticks += 1;
-        // A node can close a replica and open another without a restart.
+        // Forget the nodes that have no replica now. A node can close a replica and open a new one
+        // without restarting.
         self.lives
             .retain(|node, _| replicas.iter().any(|it| it.node == *node));
         for &Hosted {
@@ -103,8 +105,9 @@ impl Watch {
         }
     }
 
-    /// Forgets a node's observations if it restarted, because its indexes may then go back. A
-    /// restart can happen within one tick.
+    /// Forgets a node's observations if the node has restarted, because a restart may move its
+    /// indexes back. Compares process generations, because a node can stop and start within one
+    /// tick.
     fn set_generation(&mut self, node: usize, life: u32) {
         if self.lives.insert(node, life) != Some(life) {
             self.seen.remove(&node);
@@ -179,8 +182,8 @@ impl Watch {
                 return report.safety("P10", INVARIANT, at, what);
             }
         };
-        // While a split's target shard imports rows, it serves nothing and adopts the source
-        // shard's time, so its time may go back.
+        // Skip the time check while a split's target shard imports rows. The target serves nothing
+        // yet and adopts the source shard's time, so its time may go back.
         if split::is_importing(&state).unwrap_or(false) {
             self.time_ms.remove(&node);
         } else {

@@ -31,8 +31,8 @@ pub(super) struct Args {
     trace: bool,
 }
 
-/// Accepts the drill names, and two deprecated names that start an ordinary run with a fixed shard
-/// layout.
+/// Accepts the drill names, and the deprecated names `shards` and `partitions`. Those two start an
+/// ordinary run with a fixed shard layout.
 fn drill_name_parser() -> PossibleValuesParser {
     let drills = Drill::value_variants()
         .iter()

@@ -73,7 +73,8 @@ impl From<std::io::Error> for Differs {
 /// the run and of the data files.
 fn run_twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
     let scratch = crate::scratch()?;
-    // Nodes log their disk paths, so both runs use the same layout below separate roots.
+    // Nodes log their disk paths. Give both runs the same directory layout, so that their logs
+    // differ only in the root path.
     let task = |name: &str| Task {
         seed,
         seconds,
@@ -143,7 +144,7 @@ fn read_chunk(
     let mut chunk = vec![0; CHUNK];
     let read = from.read(&mut chunk)?;
     let place = place.as_os_str().as_encoded_bytes();
-    // The path may begin at the end of the previous chunk.
+    // Also search the end of the previous chunk, because the path may span both chunks.
     let mut searched = into.len().saturating_sub(place.len());
     into.extend_from_slice(&chunk[..read]);
     while let Some(at) = memmem::find(&into[searched..], place) {
@@ -176,7 +177,7 @@ fn first_difference(before: usize, one: &[u8], other: &[u8]) -> Differs {
 mod tests {
     use super::*;
 
-    /// Covers every possible read boundary.
+    /// Tries every chunk size, so that the path is split at every possible point.
     #[test]
     fn disk_path_in_output_is_masked_even_when_split_across_reads() {
         let text = b"at /a/b/x and /a/b/y, not /a/c".as_slice();

@@ -46,7 +46,8 @@ impl Task {
         }
     }
 
-    /// All arguments but the profile, which contains spaces.
+    /// The command-line arguments, except for the profile. The profile contains spaces, so it needs
+    /// quoting.
     fn arguments(&self) -> String {
         let mut line = format!("run --seed {} --seconds {}", self.seed, self.seconds);
         if !self.without.is_empty() {

@@ -68,7 +68,7 @@ impl Walk<'_> {
     }
 
     /// The directory's entries after the crash. Unsynced changes are all kept or all lost, because
-    /// a journal preserves their order.
+    /// a journaling file system does not reorder them.
     fn surviving_entries(
         &mut self,
         dir: Inode,

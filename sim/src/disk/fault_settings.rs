@@ -8,17 +8,17 @@ use super::Loss;
 pub(crate) struct Failure {
     /// The disk operation at which it happens, counted from 0 since the mount.
     pub(crate) op: u64,
-    /// Whether the disk operation completes before the failure. Only then can a write become
-    /// durable without the node ever acknowledging it.
+    /// Whether the disk operation completes before the failure. This tests writes that become
+    /// durable although the node never acknowledges them.
     pub(crate) after: bool,
     /// What happens to unsynced writes.
     pub(crate) loss: Loss,
 }
 
 impl Failure {
-    /// Whether the failure happens at the next disk operation, given that `ops` have completed.
-    /// Half of the torn-write failures wait for a log batch, because batches are almost the only
-    /// synchronous writes and a random operation would rarely be one.
+    /// Whether the failure happens at the next disk operation, given that `ops` operations have
+    /// completed. Half of the torn-write failures are delayed until a log batch is written. Batches
+    /// are almost the only synchronous writes, and a random operation would rarely hit one.
     pub(super) fn is_due_at(self, ops: u64, is_batch: bool) -> bool {
         let waits = self.loss == Loss::Torn && self.op.is_multiple_of(2) && !is_batch;
         !self.after && ops >= self.op && !waits
@@ -66,7 +66,7 @@ pub(crate) struct DiskFaults {
     /// values are lost: see [`super::pages`].
     pub(crate) lose_writes: u32,
     /// How many of the next writes land at the wrong offset in their file. In LMDB pages, only the
-    /// values do.
+    /// stored values are misplaced.
     pub(crate) misdirect_writes: u32,
     /// The kinds of write to lose when the log next switches to a recycled segment. Each is
     /// acknowledged but never stored.

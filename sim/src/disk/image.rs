@@ -27,7 +27,8 @@ pub enum Loss {
 pub(crate) struct Saved {
     /// What a program would read.
     pub(crate) visible: Bytes,
-    /// What is durable. It may lag `visible` if the page cache outlived the process.
+    /// The file's durable contents. They may lag `visible` after a process crash, because the page
+    /// cache survives such a crash.
     pub(super) content: Content,
 }
 
@@ -69,8 +70,8 @@ impl Image {
         true
     }
 
-    /// Hashes the contents. In an LMDB file only the values count, because the rest of a page may
-    /// hold nondeterministic leftovers from memory.
+    /// Hashes the contents. In an LMDB file, only the stored values are hashed. The rest of a page
+    /// may hold nondeterministic leftovers from memory.
     pub(crate) fn hash(&self) -> u64 {
         let mut hash = XxHash3_64::new();
         for (path, saved) in &self.files {
@@ -89,7 +90,7 @@ impl Image {
     }
 }
 
-/// Reads a file that holds only zeros from `extent` on.
+/// Reads the first `extent` bytes of a file, and its length. The rest of the file must be zeros.
 pub(super) fn read(path: &Path, extent: u64) -> io::Result<Bytes> {
     let file = File::open(path)?;
     let len = file.metadata()?.len();

@@ -93,8 +93,9 @@ impl Medium {
         self.work.writes + self.work.syncs
     }
 
-    /// Call before an operation. Fails if the power is off or is due to fail now, so that a dead
-    /// process does not spend its last tick acting as if the write had succeeded.
+    /// Call before a disk operation. Returns an error if the power is off or is due to fail now.
+    /// Without the error, the dead process would spend its last tick acting as if the write had
+    /// succeeded.
     fn before_op(&mut self) -> Result<(), c_int> {
         self.before_write(false)
     }
@@ -112,9 +113,9 @@ impl Medium {
         }
     }
 
-    /// Call after an operation has been counted, since the power may be due to fail now. The write
-    /// reaches the real file only after this returns, so the crash image is taken later. No other
-    /// write is accepted meanwhile.
+    /// Call after a disk operation has been counted, to cut the power if a failure is due now. The
+    /// crash image is taken later, because the write reaches the real file only after this returns.
+    /// No other write is accepted in between.
     fn after_op(&mut self) {
         if let Some(Failure {
             op,
@@ -168,7 +169,8 @@ impl Medium {
     }
 
     fn content(&mut self, fd: c_int, stat: &libc::stat) -> &mut Content {
-        // The file was truncated when opened, or a new file reuses a freed inode number.
+        // Detect a file that was truncated when opened, or a new file that reuses a freed inode
+        // number.
         let is_new = stat.st_size == 0
             && self
                 .files
@@ -180,9 +182,9 @@ impl Medium {
         self.files.entry(stat.st_ino).or_default()
     }
 
-    /// Preserves a deleted file whose deletion is not yet durable, because it reappears after a
-    /// power failure. A real file system would not reuse its inode or blocks before then, so it
-    /// gets another inode number here.
+    /// Preserves a deleted file that would reappear after a power failure, because its deletion is
+    /// not durable yet. A real file system would not reuse the file's inode so early. The simulator
+    /// therefore gives the deleted file a new inode number.
     fn preserve_deleted(&mut self, fd: c_int, inode: Inode) {
         self.renumber(
             path_of(fd)
@@ -213,8 +215,8 @@ impl Medium {
         self.names.extend(names.map(|names| (number, names)));
     }
 
-    /// Makes a directory's entries durable. A subdirectory stays a directory, even if it is removed
-    /// before its own sync and reappears after a power failure.
+    /// Makes a directory's entries durable. Also records which entries are subdirectories. If one
+    /// is removed and then reappears after a power failure, it must reappear as a directory.
     fn sync_directory_entries(&mut self, dir: &Path, number: Inode) {
         let Ok(names) = list_entries(dir) else { return };
         for (name, &inode) in names.iter().filter(|(name, _)| dir.join(name).is_dir()) {
@@ -231,8 +233,8 @@ impl Medium {
         // Safety: takes no pointer.
         let through = unsafe { libc::fcntl(fd, libc::F_GETFL) } & libc::O_DSYNC != 0;
         let is_batch = through && bytes.starts_with(BATCH);
-        // A real disk would reject an unaligned `O_DIRECT` write, and the log would silently fall
-        // back to the page cache.
+        // Assert that log batches are aligned. A real disk would reject an unaligned `O_DIRECT`
+        // write, and the log would then silently fall back to the page cache.
         let is_aligned =
             (bytes.as_ptr().addr() | bytes.len() | offset as usize).is_multiple_of(4096);
         assert!(
@@ -359,9 +361,9 @@ impl Medium {
         changes
     }
 
-    /// Returns what actually reaches the disk when a log batch is lost or misdirected. If the power
-    /// fails before another batch follows, this one is written after all, because a node cannot
-    /// detect the loss of its last batch.
+    /// Returns what actually reaches the disk when a log batch is lost or misdirected. A node
+    /// cannot detect the loss of its last batch. So if the power fails before another batch
+    /// follows, the withheld batch is written after all.
     fn withhold_log_batch(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         self.work.lies += 1;
         self.withheld = Some((stat.st_ino, Change::Put(offset, bytes.to_vec())));
@@ -422,8 +424,8 @@ impl Medium {
         } else {
             let content = self.content(fd, &stat);
             if fails {
-                // After a failed sync, dirty pages are marked clean and never written. Only a
-                // change of length is retried, because the file system journals it.
+                // After a failed sync, dirty pages are marked clean and never written. Only changes
+                // of the file's length survive, because the file system journals them.
                 content
                     .pending
                     .retain(|change| matches!(change, Change::Resize(_)));

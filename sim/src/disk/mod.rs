@@ -1,9 +1,9 @@
 //! Simulated disks, which track the data that would survive a power failure.
 //!
-//! Nodes write to real files, which LMDB needs for mmap, and these act as the page cache. The
-//! simulator separately keeps each file's last synced contents and all later writes. An `O_DSYNC`
-//! write is durable at once but flushes no other write. A file name is durable once its directory
-//! is synced.
+//! Nodes write to real files, because LMDB needs them for mmap. Those files act as the page cache.
+//! The simulator separately keeps each file's last synced contents and all later writes. An
+//! `O_DSYNC` write is durable at once but flushes no other write. A file name is durable once its
+//! directory is synced.
 
 mod content;
 mod crash;
@@ -124,7 +124,8 @@ impl Hook for Disks {
 fn path_of(fd: c_int) -> Option<PathBuf> {
     let link = format!("/proc/self/fd/{fd}\0");
     let mut path = vec![0u8; 512];
-    // Safety: both pointers are to buffers of the given length, the first ends with a zero.
+    // Safety: both pointers refer to valid buffers. `link` is NUL-terminated, and `path` has the
+    // given length.
     let len = unsafe { libc::readlink(link.as_ptr().cast(), path.as_mut_ptr().cast(), path.len()) };
     path.truncate(usize::try_from(len).ok()?);
     Some(PathBuf::from(std::ffi::OsString::from_vec(path)))

@@ -293,8 +293,8 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     };
     for _ in 0..rng.between(1, 120) {
         acts += 1;
-        // The model records an operation that completed just before the power failed, but not one
-        // that failed.
+        // If the power fails right after an operation completes, the model records that operation.
+        // It does not record an operation that returned an error.
         let done = bench.random_op();
         let lost = medium.borrow().power_loss().is_some();
         if let (Err(e), false) = (&done, lost) {

@@ -122,7 +122,7 @@ fn collect_value_ranges(file: &[u8], number: u64, depth: usize, found: &mut Vec<
 }
 
 /// The byte ranges of the values in LMDB pages that are about to be written. Excludes LMDB's free
-/// list, which uses the same kinds of page.
+/// list, although it is stored in the same kinds of page.
 pub(super) fn values_in_write(bytes: &[u8]) -> Vec<Range<usize>> {
     let flags = u16_at(bytes, 10).unwrap_or(0);
     if !bytes.len().is_multiple_of(PAGE) || bytes.is_empty() {

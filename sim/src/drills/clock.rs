@@ -7,8 +7,8 @@ use super::harness::{NODES, Outcome, Stage};
 use crate::disk::Loss;
 
 const DAY_MS: i64 = 24 * 3_600_000;
-/// Tolerated error of the cluster's time, which runs 10% too fast or too slow while the node with
-/// the wrong clock leads.
+/// The tolerated error of the cluster's time. While the node with the wrong clock leads, the
+/// cluster's time runs 10% too fast or too slow.
 const OFF_MS_MAX: u64 = 10_000;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {

@@ -18,6 +18,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
         stage.heal()?;
     }
-    // Process more orders, so that the log purges the entries that it retained during compaction.
+    // Process more orders, so that the log purges the entries that it had to keep while the
+    // database was compacted.
     stage.work(50)
 }

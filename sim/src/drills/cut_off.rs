@@ -1,5 +1,6 @@
-//! Tests that an idle consumer leaves a leader that still answers it but has lost its peers, and
-//! that it keeps its lease if there is no successor.
+//! Tests an idle consumer whose leader is cut off from its peers but still answers clients. The
+//! consumer must move to the new leader. If no new leader is elected, the consumer must keep its
+//! lease.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -41,8 +42,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let books = Rc::clone(&stage.books);
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.assign(OPERATOR, move |client| {
-        // Publish from a second client: on the consumer's own, a publish would reveal the new
-        // leader.
+        // Publish from a second client. A publish on the consumer's own client would tell it about
+        // the new leader.
         let publisher = host.builders()().build().expect("valid settings");
         let step = Rc::clone(&progress);
         let books = Rc::clone(&books);

@@ -11,7 +11,8 @@ use super::harness::{NODES, OPERATOR, Outcome, Stage, ms};
 use crate::disk::Loss;
 use crate::faults::leader;
 
-/// Deadline for the next receipt. It is below the election timeout, so timers alone cannot meet it.
+/// Deadline for the first publish confirmation after the leader crashes. It is shorter than the
+/// election timeout, so a failover that waits for that timeout is too slow.
 const FAST_FAILOVER_MAX: Duration = ms(700);
 /// Deadline for electing a new leader after the old one goes silent.
 const ELECTION_MAX: Duration = ms(2000);

@@ -10,8 +10,8 @@ pub(super) const SLOW_START: &str = "node/node/asked_while_starting";
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     lose_founding_node(stage)?;
-    // Lose the disk again, now with a backup configured. The node must not restore it, which would
-    // create a separate one-node cluster that serves stale data.
+    // Lose the disk again, now with a backup configured. The node must not restore the backup. A
+    // restore would create a separate one-node cluster that serves stale data.
     let backup = back_up(stage)?;
     stage.world.nodes[0].backup.replace(Some(backup.pieces));
     lose_founding_node(stage)

@@ -115,7 +115,7 @@ impl Stage {
             disk: DiskSpeed {
                 latency: (ms(1), ms(3)),
             },
-            // A node that finds damage must not hide it by rejoining.
+            // Disable automatic rejoining, which would hide the damage that a node finds.
             rejoin: false,
             nodes_move: true,
             program: Versions::OWN,
@@ -182,8 +182,8 @@ impl Stage {
         for node in 0..self.world.nodes.len() {
             let host = &self.world.nodes[node];
             match host.phase() {
-                // Any exit is a failure, except that of a data node that the drill removed: the
-                // drill then clears its disk.
+                // Any exit is a failure, unless the node is a data node that the drill removed. The
+                // drill clears such a node's disk.
                 Phase::Ended(ended) if ended.cause != Cause::Removed || NODES.contains(&node) => {
                     return Err(format!("{} exited: {}", host.name(), ended.says));
                 }
@@ -321,7 +321,8 @@ impl Stage {
         disk.borrow_mut().trouble.failure = Some(Failure { op, after, loss });
     }
 
-    /// Stops a node gracefully, unless its power fails meanwhile. It restarts soon afterwards.
+    /// Stops a node gracefully, and schedules a power failure that may interrupt the shutdown. The
+    /// node restarts soon afterwards.
     pub fn stop(&mut self, node: usize) -> Outcome {
         self.fail_power_within(node, 20);
         self.world.nodes[node].ask_to_stop();
@@ -339,8 +340,8 @@ impl Stage {
         Vec::from_iter((0..nodes.len()).filter(|node| nodes[*node].shard().is_some()))
     }
 
-    /// Whether all members are running and agree that they are the only members, all of them
-    /// voters.
+    /// Whether all members are running, and agree that the membership consists of exactly these
+    /// nodes as voters.
     pub fn are_all_voters_up(&self) -> bool {
         let shards: Vec<_> = self
             .world

@@ -43,8 +43,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     Ok(())
 }
 
-/// The names of a node's state directories. That of a received snapshot ends in `.new` until it is
-/// activated.
+/// The names of a node's state directories. A received snapshot's directory ends in `.new` until
+/// the snapshot is activated.
 fn state_directories(stage: &Stage, node: usize) -> BTreeSet<String> {
     let entries = std::fs::read_dir(stage.world.nodes[node].root())
         .into_iter()

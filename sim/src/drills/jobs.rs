@@ -115,7 +115,7 @@ async fn prepare(client: Client) -> Result<(), Error> {
         .subscriptions("jobs")
         .set_options("default", &options)
         .await?;
-    // Message ids make this safe to retry.
+    // Give the messages ids, so that retrying this publish creates no duplicates.
     let message = |n: u32| {
         Message::new(n)
             .id(n.to_string())
@@ -179,7 +179,8 @@ impl History {
         .await;
     }
 
-    /// Cancels some jobs once a handler has them, which races with their commits.
+    /// Cancels some jobs after their handlers have started, so that the cancellations race with the
+    /// handlers' commits.
     async fn cancel(&self, client: &Client) -> Result<(), Error> {
         let begun = Vec::from_iter(
             self.attempts
@@ -262,8 +263,8 @@ fn check_outcomes(stage: &mut Stage, history: &History) -> Outcome {
     Ok(())
 }
 
-/// Checks a tenant's rate limit using the lease times in the trace, since arrivals at a worker can
-/// bunch up after a failover.
+/// Checks a tenant's rate limit against the lease times in the message trace. Arrival times at a
+/// worker would mislead, because deliveries can bunch up after a failover.
 fn check_rate(stage: &mut Stage, tenant: u32) -> Outcome {
     let mut times = stage.operator_call("read the traces", move |client| async move {
         let mut times = Vec::new();

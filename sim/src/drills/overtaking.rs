@@ -1,5 +1,5 @@
-//! Tests that signals relayed between partitions overtake a workflow start that the byte quota
-//! blocks. They must arrive once and in order, although responses are lost and leaders crash.
+//! Tests that relayed workflow signals overtake a workflow start that is blocked by the byte quota.
+//! The signals must arrive once and in order, although responses are lost and leaders crash.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::plan::Profile;
 
 const NAMESPACE: &str = "runs";
 const SIGNALS: u32 = 40;
-/// The call timeout. A commit must outlast an election, because repeating it would signal twice.
+/// The call timeout. It must be longer than an election, because retrying a timed-out commit would
+/// send the signal twice.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn hooks() -> Profile {
@@ -26,7 +27,8 @@ fn workflow(client: &Client) -> Workflow<String, ()> {
     client.in_namespace(NAMESPACE).workflow_ref("flow")
 }
 
-/// A transaction in partition 1, which has to relay its messages.
+/// Builds a transaction in partition 1. The workflow is in another partition, so the transaction's
+/// messages are relayed.
 fn relaying_transaction(client: &Client) -> Transaction {
     let client = client.in_namespace(NAMESPACE).with_timeout(TIMEOUT);
     let all = client.partition(1).transaction().put("pin", "1");

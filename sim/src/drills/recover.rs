@@ -48,8 +48,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 stage.fail_power_within(survivor, ops);
                 stage.operator_call_for(survivor, "recover", async |client, name| {
                     match client.cluster().recover(&name).await {
-                        // An earlier attempt succeeded but its response was lost, so the node is
-                        // already a majority on its own.
+                        // This error means that the node is already a majority on its own. An
+                        // earlier attempt must have succeeded, and its response was lost.
                         Err(error) if error.reason() == Some(&Reason::MemberUnfit) => Ok(()),
                         answer => answer,
                     }

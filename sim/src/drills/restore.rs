@@ -16,7 +16,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let leader = stage.leader()?;
     stage.fail_power_within(leader, 15);
     let backup = back_up(stage)?;
-    // The second restore uses a backup that predates the first restored cluster.
+    // Restore the same backup twice. The second time, the backup is older than the restored cluster
+    // that it replaces.
     for _ in 0..2 {
         stage.work(10)?;
         restore_from(stage, &backup)?;
@@ -54,7 +55,7 @@ pub(super) fn restore_from(stage: &mut Stage, backup: &SavedBackup) -> Outcome {
     stage.wait(ms(100))?;
     stage.books.published.set(backup.published);
     stage.books.settled.set(backup.settled);
-    // Data nodes start last, because the first nodes to join get the votes.
+    // Start the data nodes last, because the first nodes that join become the voters.
     stage.kept_down.retain(|node| !NODES.contains(node));
     // Interrupt the first node's restore at successively later points.
     for ops in [20, 40, 60, 80] {

@@ -47,8 +47,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     toggle_schema_under_load(stage)
 }
 
-/// Switches a queue's schema on and off while clients publish invalid messages. The schema is set
-/// together with a 1 ms TTL, so a message that wrongly passes it shows up as expired.
+/// Switches a queue's schema on and off while clients publish invalid messages. The schema is
+/// always set together with a 1 ms TTL. An invalid message that is accepted under the schema
+/// therefore shows up as expired.
 fn toggle_schema_under_load(stage: &mut Stage) -> Outcome {
     let id = stage.operator_call("create a queue", async |client| {
         client

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::harness::{NODES, Outcome, Stage, ms};
 
-/// The transfer rate in bytes per second, at which the snapshot takes twelve seconds.
+/// The transfer rate in bytes per second. At this rate, the snapshot takes twelve seconds.
 pub(super) const RATE: u64 = 1 << 20;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {

@@ -21,9 +21,9 @@ const MIB: u64 = 1 << 20;
 const BYTES: usize = 64 << 10;
 /// The log's size limit.
 const LOG_BYTES_MAX: u64 = MIB;
-/// How long a log write may block before the log counts as stalled. If the log's write queue is
-/// also full, another node must lead within `BLOCKED_MAX`, which is a tenth of `STALL` plus the
-/// time for a leadership transfer.
+/// `STALL` is how long a log write may block before the log counts as stalled. If the log's write
+/// queue is also full, another node must lead within `BLOCKED_MAX`. That deadline is a tenth of
+/// `STALL`, plus the time for a leadership transfer.
 const STALL: Duration = Duration::from_secs(5);
 const BLOCKED_MAX: Duration = Duration::from_millis(1500);
 /// How long the disk fault lasts.
@@ -60,8 +60,8 @@ impl Ill {
         .find_map(|(known, ill)| (known == name).then_some(ill))
     }
 
-    /// How many messages the queue keeps. Where the log must not grow, it keeps so few that entries
-    /// can soon be purged.
+    /// How many messages the queue keeps. In scenarios where the log must not grow, the limit is
+    /// very low, so that log entries can soon be purged.
     fn retained_messages(self) -> Option<u64> {
         matches!(
             self,
@@ -164,7 +164,8 @@ pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
 pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
     let mut plan = Plan::of_kinds(1, 3, &[] as &[Kind], Duration::ZERO);
-    // A thin-provisioned disk's free space does not predict how much it can still store.
+    // Disable thin provisioning, because a thin-provisioned disk's free space does not predict how
+    // much it can still store.
     plan.thin_disks.clear();
     plan.raft.log_bytes_max = LOG_BYTES_MAX;
     plan.raft.log_stall_after = STALL;

@@ -73,7 +73,8 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     let astray = Rc::new(Cell::new(None));
     let who = Rc::clone(&astray);
     let hosts = world.nodes.clone();
-    // The planted bug makes the state machine read this clock, which differs on one node.
+    // Only one node's clock differs here. The planted bug makes the state machine read this clock,
+    // so that node diverges.
     let clock_ms = move || {
         1 + u64::from(
             who.get()

@@ -4,8 +4,8 @@
 //! Like a process supervisor, this module also restarts a stopped node once no fault keeps that
 //! node down. Only nodes with damaged disks may fail to come back.
 //!
-//! No fault corrupts LMDB's B-tree structure, which would crash the simulator. No fault forces a
-//! log purge either, because small log size limits already cause them.
+//! No fault corrupts LMDB's B-tree structure, because that would crash the simulator. No fault
+//! forces a log purge either, because small log size limits already cause frequent purges.
 
 mod clock;
 mod disk;
@@ -378,8 +378,8 @@ impl Faults {
         self.next == self.plan.faults.len() && self.active.is_empty()
     }
 
-    /// Whether a node may stay down at the end of the run, because it was damaged and reported
-    /// that.
+    /// Whether a node may stay down at the end of the run. Only a node that has reported real disk
+    /// damage may.
     pub(crate) fn may_stay_down(&self, node: usize) -> bool {
         self.ledger.may_stay_down(node)
     }

@@ -56,7 +56,7 @@ impl Outages {
         self.down[node] += 1;
     }
 
-    /// Undoes one [`Outages::keep_down`], and starts the node if that was the last.
+    /// Undoes one [`Outages::keep_down`], and starts the node if nothing else keeps it down.
     pub(crate) fn allow_restart(&mut self, world: &mut World, node: usize) {
         self.down[node] = self.down[node].saturating_sub(1);
         if self.down[node] == 0 {
@@ -121,14 +121,14 @@ impl Outages {
             })
     }
 
-    /// Allows the cluster to remove the node at any later time, since a leader may be slow to do
-    /// so.
+    /// Allows the cluster to remove the node at any later time. A leader may act on the removal
+    /// request long after it was sent.
     pub(crate) fn allow_removal(&mut self, node: usize) {
         self.removable.insert(node);
     }
 
-    /// Gives a removed node an empty disk, as its operator would. A node that restarts in a new pod
-    /// does that itself.
+    /// Gives a removed node an empty disk, as its operator would. Skips nodes that run in pods,
+    /// because a new pod takes care of that.
     fn wipe_disk_if_removed(&self, world: &World, node: usize, history: &History) {
         let host = &world.nodes[node];
         if host.is_in_pods() {
@@ -156,10 +156,10 @@ impl Outages {
         }
     }
 
-    /// Whether the node was damaged and has reported that. A node that exited for another reason,
-    /// such as a full disk, is restarted.
+    /// Whether the node may stay down, because its disk was damaged and it exited with a report of
+    /// the damage. A node that exited for another reason, such as a full disk, is restarted.
     pub(super) fn may_stay_down(&self, node: usize) -> bool {
-        // A node that has moved its damaged data aside can be restarted, so it may not stay down.
+        // A node that has moved its damaged data aside can run again, so it must be restarted.
         let reports_damage = |cause| is_disk_damage(cause) && cause != Cause::SetAside;
         self.is_damaged(node)
             && matches!(&self.seen[node], Phase::Ended(ended) if reports_damage(ended.cause))

@@ -44,11 +44,10 @@ pub enum Start {
     Whole,
 }
 
-/// Makes a single node lose the first batch of a reused log segment and the write `lost`, and then
-/// cuts its power. With `unseen`, the remaining safeguard is disabled.
+/// Makes a single node lose two writes: the first batch of a reused log segment, and the write that
+/// `lost` names. Then cuts the node's power. With `unseen`, the remaining safeguard is disabled.
 ///
-/// # Errors
-/// If the run does not get that far.
+/// # Errors @@
 pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     let (besides, bug) = match lost {
         Lost::Erase => (Turn::Erase, Bug::ContinuationIgnored),

@@ -25,16 +25,17 @@ pub enum Spared {
     /// The follower was down, and lacks more data than fits on its disk. All that data could arrive
     /// between two heartbeats.
     Behind,
-    /// The follower lags as in `Behind`, and the leader's majority needs either this follower or
-    /// the other one, whose disk is nearly full.
+    /// The follower lags as in `Behind`, and the other follower's disk is nearly full. The leader
+    /// needs one of the two for a majority.
     Needed,
     /// Leadership moves to a node that never sends the follower an entry.
     NewLeader,
 }
 
 impl Spared {
-    /// The nodes' disk reserve. Free pages in the state database count as free space, so if the
-    /// other follower must be nearly full, the reserve has to be well above their size.
+    /// The nodes' disk reserve. Free pages in the state database count as free space. To make the
+    /// other follower nearly full, the reserve must therefore be well above the size of those
+    /// pages.
     fn reserve_bytes(self) -> u64 {
         if self == Spared::Needed {
             2 * DISK_RESERVE_BYTES
@@ -56,8 +57,8 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     // Use a high log size limit, so that no purge makes the follower need a snapshot.
     plan.raft.log_bytes_max = 512 * MIB;
     if spared != Spared::NewLeader {
-        // Use long heartbeat intervals: simulated links and disks need a second for the data that
-        // fast real ones carry between two heartbeats.
+        // Use long heartbeat intervals. Simulated links and disks are slow, and need a second for
+        // the data that fast hardware carries between two normal heartbeats.
         plan.raft.heartbeat_ms = 1000;
         plan.raft.election_ms_min = 2000;
         plan.raft.election_ms_max = 3000;
@@ -151,8 +152,8 @@ fn run_new_leader_scenario(
     until(world, "a snapshot from the first leader", |world| {
         purged(world).is_some()
     })?;
-    // Stall the follower's disk, so that the new leader learns of its low disk space before the
-    // follower answers any log probe.
+    // Stall the follower's disk. The new leader then learns that the follower is low on space
+    // before the follower answers any log probe.
     world.nodes[follower].stall_disk(true);
     // The leader steps down because it is low on disk space.
     world.nodes[led].space.limit_free_bytes(10 * MIB);

@@ -66,9 +66,9 @@ fn attach_worker(world: &mut World, name: u8, credit: u32) -> Attached {
     }
 }
 
-/// Runs two workers until only parked messages remain. A worker that starts the poison message
-/// dies, which is detected by the end of its session or the expiry of its leases. Returns the
-/// number of deaths.
+/// Runs two workers until only parked messages remain. A worker dies when it starts the poison
+/// message. With `by_lease`, its leases then expire; otherwise its session ends. Returns the number
+/// of deaths.
 fn run_workers(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u32 {
     let mut deaths = 0;
     let mut steps = 0;

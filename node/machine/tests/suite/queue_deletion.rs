@@ -119,8 +119,8 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
         }
     }
     assert!(ticks > 2, "{ticks}");
-    // The last consumer id is in a row that already existed. The only extra rows are for the name's
-    // tombstone and the count of tombstones.
+    // The last consumer id needs no new row, because it shares an existing one. The only extra rows
+    // hold the deleted queue's tombstone and the count of tombstones.
     assert_eq!(world.store.len(), clean + 3);
 }
 

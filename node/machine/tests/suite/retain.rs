@@ -487,8 +487,8 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
             world.tick();
         }
         let stat = late_subscription_stat(&world);
-        // Twenty messages were superseded, ten of them after the subscription had scanned them.
-        // With `until_done`, those ten are still delivered.
+        // Twenty messages were superseded. The subscription had already scanned ten of them, and
+        // with `until_done` it still delivers those ten.
         let superseded = if until_done { 10 } else { 20 };
         assert_eq!(
             (stat.length, stat.counts.dropped),
@@ -521,8 +521,8 @@ fn retention_change_does_not_restore_purged_messages() {
     assert_eq!(page(&world, 1).missing, [(1, 3)]);
 }
 
-/// A client that caches the latest value of each key must learn that its cache belongs to a deleted
-/// queue.
+/// A client may cache the latest value of each key. If the queue is deleted and recreated, the
+/// client must learn that its cache is obsolete.
 #[test]
 fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
     let retain = Retain {

@@ -218,7 +218,8 @@ fn queue_with_a_rule_cannot_be_the_target_of_a_forward_rule() {
     let refused = both.try_run(update("dead", with_schema(7)));
     assert_eq!(refused_field(refused), "schema_id");
 
-    // The forward rule outlives its target.
+    // Delete the forward rule's target queue. The rule remains, so the queue cannot be recreated
+    // with a schema.
     both.run(Op::DeleteQueue(DeleteQueue {
         name: "dead".into(),
         ..DeleteQueue::default()

@@ -317,7 +317,8 @@ fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
     );
     assert_eq!(peek(&world, Some(State::Done)), []);
     world.detach(&session).expect("it is attached");
-    // Only the consumer id counter remains, in a row that creating the queue had already written.
+    // No extra row remains. The consumer id counter shares a row that was written when the queue
+    // was created.
     assert_eq!(world.store.len(), empty);
 }
 

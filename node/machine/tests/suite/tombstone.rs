@@ -352,8 +352,8 @@ fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
         let stat = read::stat(&world.store, "", name, "").expect("it is there");
         stat.last_position + 1
     };
-    // Give the oldest deleted queue the most messages, so that evicting its tombstone raises the
-    // position at which the namespace's new queues start.
+    // Give the first deleted queue the most messages. Evicting its tombstone then raises the
+    // starting position of the namespace's new queues.
     let all: Vec<u64> = (0..TOMBSTONES_MAX).collect();
     for some in all.chunks(1000) {
         let ops = some
@@ -376,8 +376,8 @@ fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
     assert_eq!(begins(&mut world, &named(0)), 8);
     assert_eq!(begins(&mut world, &named(1)), 2, "this one is known");
     assert_eq!(begins(&mut world, &named(TOMBSTONES_MAX)), 3);
-    // A deleted queue needs no tombstone if its positions never passed the one at which the
-    // namespace's new queues start.
+    // A deleted queue needs no tombstone if its positions never exceeded the starting position of
+    // the namespace's new queues.
     world.delete(&named(0)).expect("it is there");
     assert_eq!(tombstones(&world), TOMBSTONES_MAX - 2);
     quorate_machine::check::check(&world.store).expect("the state is sound");

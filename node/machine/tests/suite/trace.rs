@@ -198,8 +198,8 @@ fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
     }
 }
 
-/// A Raft entry that records many trace events on a small work budget evicts only part of the
-/// excess.
+/// With a small work budget, a Raft entry that overfills the trace evicts only some of the excess
+/// events.
 #[test]
 fn evicting_many_trace_events_is_spread_over_several_log_entries() {
     let mut world = World {

@@ -126,7 +126,8 @@ fn resent_transaction_is_applied_once() {
         );
     }
     assert_eq!(world.stat().length, 2);
-    // With a new sequence number it is a new transaction, and its leases are already settled.
+    // With a new sequence number, this counts as a new transaction. It fails because its leases are
+    // already settled.
     let stale = world.run(Op::Transact(Transact {
         seq: 2,
         ..step(&got)
@@ -461,8 +462,8 @@ impl<S: Store> Store for ColdBodies<'_, S> {
     }
 }
 
-/// If a transaction read the bodies, a follower would have to fetch those of a backlog from its
-/// disk.
+/// A transaction must not read message bodies. Otherwise, a follower would have to fetch a
+/// backlog's bodies from its disk.
 #[test]
 fn acking_in_a_transaction_does_not_read_message_bodies() {
     let (mut world, got) = world();

@@ -11,7 +11,8 @@ use quorate_machine::{
     Applied, ApplyError, FORMAT_VERSION, MemoryStore, Unreadable, Versions, apply_as, check, read,
 };
 
-/// The format versions that a binary from before an upgrade supports. `NEXT` has those after it.
+/// The format versions that the binary supports before an upgrade. `NEXT` lists those that it
+/// supports after the upgrade.
 const OLD: Versions = Versions {
     reads_from: 1,
     reads_to: 1,
@@ -104,8 +105,8 @@ fn entry_with_an_unsupported_version_is_unreadable() {
 
 #[test]
 fn unknown_operation_or_field_makes_an_entry_unreadable() {
-    // Field 3 of a batch is a command. These add a command with operation 99, and a tick with a
-    // field 15.
+    // Field 3 of a batch is a command. The suffixes below add a command with the unknown operation
+    // 99, and a tick with the unknown field 15.
     assert_eq!(
         expect_unreadable(OLD, &batch_with_suffix(b"\x1a\x03\x9a\x06\x00")),
         Unreadable::UnknownOp { nth: 1 }

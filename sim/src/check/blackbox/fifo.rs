@@ -1,9 +1,8 @@
 //! Checks that messages get their first delivery in queue order. The `keys` module covers queues
 //! ordered by key.
 //!
-//! A delivery that is lost on the network makes a message appear skipped. Each delivery has the
-//! next lease token, so a gap in the tokens that clients saw excuses that many skipped messages,
-//! and no more.
+//! A delivery that is lost on the network makes a message appear skipped. Lease tokens are
+//! consecutive, so each token that no client saw excuses exactly one skipped message.
 
 use std::collections::BTreeSet;
 

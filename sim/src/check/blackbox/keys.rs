@@ -1,10 +1,10 @@
 //! Checks that messages with the same key are delivered in order, in queues that are ordered by
 //! key.
 //!
-//! A consumer may receive a message only if each earlier one with that key is held by the same
-//! consumer or is finished: a client has tried to acknowledge it, or its queue was deleted. The
-//! simulated clients allow only one message in flight per key, so that requeuing one cannot race
-//! with the delivery of the next.
+//! A consumer may receive a message only if each earlier message with that key is finished or held
+//! by the same consumer. A message is finished once a client has tried to acknowledge it, or its
+//! queue was deleted. The simulated clients allow only one message in flight per key, so a requeue
+//! cannot race with the next delivery.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     }
 }
 
-/// For each key, the known positions of its messages and the index of the event that sent each.
+/// For each key: the known positions of its messages, each with the history index at which the
+/// message was sent.
 fn positions_by_key(queue: &QueueHistory<'_>) -> BTreeMap<u64, BTreeMap<u64, usize>> {
     let delivered: BTreeMap<u64, u64> = queue
         .deliveries

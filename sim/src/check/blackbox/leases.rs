@@ -46,7 +46,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     check_tokens_increase(queue, report);
 }
 
-/// The history indexes at which a lease was first seen and at which it was last certainly valid.
+/// When a lease is known to have been valid, as history indexes: from its first sighting to the
+/// last proof that it was still held.
 struct Span {
     from: usize,
     until: Option<(usize, OpId)>,
@@ -102,7 +103,8 @@ fn check_no_overlap(queue: &QueueHistory<'_>, report: &mut Report) {
 }
 
 fn check_tokens_increase(queue: &QueueHistory<'_>, report: &mut Report) {
-    // Use the first send: a message may be resent once it is known not to be stored.
+    // Use each message's first send. A client may send a message again once it knows that the
+    // message was not stored.
     let sent: BTreeMap<u64, usize> = queue
         .sends
         .iter()
@@ -173,7 +175,8 @@ mod tests {
             story.delivered(5, 1, 1, 1, 7);
             story.delivered(5, 2, 2, 1, 8);
             story.delivered(6, 1, 3, 1, 7);
-            // The consumer may not know yet that it lost the lease, but extending it must fail.
+            // The consumer may not know yet that it lost the lease, but extending the lease must
+            // fail.
             let answer = if settled {
                 Answer::Done
             } else {

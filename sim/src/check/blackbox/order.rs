@@ -19,7 +19,7 @@ enum Seen {
     Detached(Who),
 }
 
-/// A set of positions. The contiguous run from 1 is stored as one number.
+/// A set of positions. The positions from 1 up to the first gap are stored as one number, `up_to`.
 #[derive(Default)]
 struct Covered {
     up_to: u64,
@@ -69,8 +69,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
 
     let mut acked = Covered::default();
     let parked = Parked::of(queue);
-    // For each consumer: the positions it received, and the highest position up to which every
-    // message is acknowledged or was received by it.
+    // For each consumer: the positions that it received, and a watermark. Every message up to the
+    // watermark was either acknowledged or received by this consumer.
     let mut handed: BTreeMap<Who, (Covered, u64)> = BTreeMap::new();
     for (_, seen) in events {
         let delivery = match seen {

@@ -8,7 +8,8 @@ use crate::check::report::Report;
 const CHECK: &str = "B1-phantom";
 
 pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
-    // Use a body's first send: it may be resent once it is known not to be stored.
+    // Use each body's first send. A client may send a body again once it knows that the body was
+    // not stored.
     let sends: BTreeMap<u64, _> = queue
         .sends
         .iter()

@@ -1,8 +1,8 @@
 //! Checks that the positions (offsets) of a queue's messages have no gaps and follow publish order.
 //!
 //! Order must hold within one producer's session, and between any two publishes that do not overlap
-//! in time. A resent message counts as starting with its first send. Its last send gives its place
-//! in the session.
+//! in time. If a message was sent several times, its first send gives its start time, and its last
+//! send gives its place in the session.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,8 +103,8 @@ fn check_session_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: 
 
 /// Checks that a send that starts after another returns gets a later position.
 fn check_real_time_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: &mut Report) {
-    // A send that returns raises the highest known position. Every send that starts later must get
-    // a higher one.
+    // Track the highest position that any completed send has returned. Every send that starts later
+    // must get a higher position.
     let mut events: Vec<(usize, bool, &Send<'_>, u64)> = Vec::new();
     for Placed {
         first,

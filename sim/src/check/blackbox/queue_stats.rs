@@ -1,6 +1,6 @@
 //! Checks the statistics that a queue reports, such as its length, against the recorded client
-//! calls. The statistics must reflect every call that completed before they were requested, and
-//! none that began after they were returned.
+//! calls. The statistics must reflect every call that completed before the statistics request, and
+//! no call that began after its response.
 
 use std::ops::RangeInclusive;
 
@@ -85,7 +85,8 @@ pub(super) fn check_stat(
             stat.length
         )
     } else if stat.delayed > 0 {
-        // Parked messages are allowed: several consumers in a row may crash while holding one.
+        // Do not check the parked count. A message is legitimately parked if several consumers in a
+        // row crash while holding it.
         format!(
             "{} messages are delayed, but none was published with a delay",
             stat.delayed

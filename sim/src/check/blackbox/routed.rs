@@ -1,8 +1,8 @@
 //! Checks message positions (offsets) and queue statistics for queues that are fed by exchanges.
 //!
 //! Each confirmed publish must get a unique position, higher than any confirmed before it began.
-//! Statistics must agree with those publishes, allowing for dead letters, which add messages that
-//! no client sees confirmed.
+//! Statistics must agree with those publishes, with a margin for dead letters. Dead letters add
+//! messages without any confirmation to a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,13 +62,13 @@ pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
 
 /// The most messages that a call can add to `queue`, directly or as dead letters.
 fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
-    // Until a consumer rejects it, a dead letter visits each queue at most once. Count the possible
-    // paths between two queues.
+    // A dead letter visits each queue at most once, unless a consumer rejects it. So the number of
+    // paths between two queues bounds the number of copies.
     let paths = (0..queues - 1).fold(0, |longer, others| 1 + others * longer);
     let through_any = 1 + (queues - 1) * paths;
     match (op.call, op.returned.map(|(_, _, answer)| answer)) {
-        // The response lists every routed copy only under the default limit on rows per Raft entry.
-        // Under a lower limit, later entries store further copies.
+        // Trust the response's list of routed copies only under the default work budget per Raft
+        // entry. Under a lower budget, later entries store further copies that the response omits.
         (_, Some(Answer::Routed(copies)))
             if quorate_simpoint::entry_rows(ENTRY_ROWS) == ENTRY_ROWS =>
         {

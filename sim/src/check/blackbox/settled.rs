@@ -54,8 +54,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     check_stale_settles(queue, &happened, &ended, report);
 }
 
-/// Checks that no settle (ack, retry, release or extend) succeeded with a lease token that was
-/// already known to be superseded or ended when the call began.
+/// Checks that no settle (ack, retry, release or extend) succeeded with a stale lease token. A
+/// token is stale if, when the call began, its lease was already known to be superseded or ended.
 fn check_stale_settles(
     queue: &QueueHistory<'_>,
     happened: &[&Settle],

@@ -1,5 +1,5 @@
 //! Counts the deliveries that no client saw. The server numbers a subscription's deliveries from 1
-//! with lease tokens, so each gap in the tokens that clients received is such a delivery.
+//! with lease tokens, so each token that no client received stands for one such delivery.
 
 use crate::check::history_index::QueueHistory;
 

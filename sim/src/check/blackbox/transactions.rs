@@ -117,8 +117,9 @@ fn evidence_not_acknowledged(
     None
 }
 
-/// Describes a message that the transaction should have published, but that was never delivered
-/// although its queue was seen empty after another of its messages arrived.
+/// Looks for a message that the transaction should have published, but that was never delivered.
+/// This counts as evidence only if the message's queue was seen empty after another message of the
+/// transaction had arrived.
 fn evidence_not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     let (first, _) = first_delivered(transaction, known)?;
     for sent in transaction.sends {

@@ -53,8 +53,8 @@ pub(super) struct Witness<'a, 'r> {
     log: &'a CommittedLog,
     facts: &'a LogEffects,
     report: &'r mut Report,
-    /// For each operation, the highest log index matched to any operation that had completed before
-    /// it began.
+    /// For each operation, a lower bound on its log index: the highest index matched to any
+    /// operation that completed before this one began.
     floors: BTreeMap<crate::history::OpId, u64>,
     /// Reads whose contents are compared later with the reference model, each at its log index.
     asked: Vec<ServedRead<'a>>,
@@ -162,8 +162,8 @@ impl<'a> Witness<'a, '_> {
             );
             self.report.safety("P7", READ, at, what);
         }
-        // A read barrier is stricter than real-time order: the leader knows every committed entry,
-        // even those whose result no client received.
+        // The read must also reflect every entry that was applied before it began, even if no
+        // client received that entry's result. The leader's read barrier guarantees this.
         let known = op
             .invoked_at
             .checked_sub(Duration::from_nanos(1))

@@ -161,7 +161,8 @@ fn check_kv_matches(given: &Snapshot, expected: Option<&Kept>) -> Result<(), Str
 
 fn check_stat_matches(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     let oldest_age_ms = u64::try_from(given.oldest_age.as_millis()).map_err(|e| e.to_string())?;
-    // The reported age also grows between log entries, but the leader keeps those gaps short.
+    // The reported age keeps growing after the last log entry. The leader writes entries often
+    // enough to keep the excess within `AGE_MS_MAX`.
     let age = expected.oldest_age_ms..=expected.oldest_age_ms + AGE_MS_MAX;
     let aged = if given.first_position == 0 {
         oldest_age_ms == 0
@@ -317,8 +318,8 @@ fn non_zero_ms(ms: u64) -> Option<Duration> {
     non_zero(ms).map(Duration::from_millis)
 }
 
-/// Compares the default subscription's settings. Ignores its filter and forward rules, which the
-/// recorded settings lack.
+/// Compares the default subscription's settings. Ignores the filter and forward rules, because the
+/// recorded settings do not include them.
 pub(super) fn same_settings(given: &QueueInfo, expected: Option<&Settings>) -> bool {
     let given = given.default_subscription.clone();
     let given = given.map(|settings| SubscriptionSettings {

@@ -512,8 +512,8 @@ fn detects_a_delivery_missing_from_the_log() {
 
 #[test]
 fn enforces_real_time_order() {
-    // An operation that began after another completed gets an earlier log entry. The timestamps are
-    // consistent, but the order is not.
+    // Give an operation an earlier log entry than one that completed before it began. The
+    // timestamps stay consistent, so only the order is wrong.
     let mut scenario = Scenario::default();
     scenario.create();
     let late = scenario.story.invoke(
@@ -561,7 +561,7 @@ fn enforces_real_time_order() {
         .answer(2, late, Answer::Created(Box::new(created)));
     assert_eq!(scenario.violations(), Vec::<String>::new());
 
-    // Insert a read of a later state that completed before the call began.
+    // Insert a read that completed before the call began, yet saw a later state than the call did.
     let call = Call::Stat { queue: "q".into() };
     let read = [
         crate::history::Event {

@@ -20,8 +20,8 @@ const ONCE: &str = "once";
 type Candidate = (u64, bool);
 
 impl<'a> Witness<'a, '_> {
-    /// Checks a completed write. Returns the index of the log entry that applied it, if the
-    /// response implies that there is one.
+    /// Checks a completed write. If the response implies that a log entry applied the write,
+    /// returns that entry's index.
     pub(super) fn check_write(
         &mut self,
         op: &Op<'a>,
@@ -156,8 +156,9 @@ impl<'a> Witness<'a, '_> {
         (!found.is_empty()).then_some(found)
     }
 
-    /// Picks the earliest entry that was applied during the operation, matches its response, and
-    /// follows every operation that completed before it began.
+    /// Picks the earliest log entry that can have applied the operation. The entry must have been
+    /// applied during the call, match the response, and follow every operation that completed
+    /// before the call began.
     fn pick_witness(
         &mut self,
         op: &Op<'_>,
@@ -296,8 +297,8 @@ impl<'a> Witness<'a, '_> {
     }
 
     fn check_publishes_requested(&mut self) {
-        // A body may be resent once it is known not to be stored, so it must be absent only if
-        // every attempt failed.
+        // A client may send a body again after a failed attempt. So the body must be absent from
+        // the queue only if every attempt failed.
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
             if let Call::Publish {
@@ -387,8 +388,8 @@ fn is_lease_error(reason: &str) -> bool {
     ["STALE_LEASE", "NEVER_LEASED"].contains(&reason)
 }
 
-/// Whether a retried publish was rejected because its queue was deleted or recreated. An earlier
-/// attempt's outcome is then unknown.
+/// Whether a retried publish was rejected because its queue was deleted or recreated. If so, an
+/// earlier attempt may still have succeeded.
 fn is_deleted_queue_error(answer: Option<&Answer>) -> bool {
     let reasons = ["UNKNOWN_QUEUE", "INVALID"];
     matches!(answer, Some(Answer::Refused(reason)) if reasons.contains(&reason.as_str()))
@@ -415,8 +416,8 @@ struct WireSettle {
 }
 
 /// The outcome and delay that the client sends. On the wire, zero means the subscription's default.
-/// For a default extension, the client sends what it believes the default to be, so that it knows
-/// when the lease ends.
+/// Extensions are an exception: the client always sends an explicit duration, so that it knows when
+/// the lease ends.
 fn to_wire(how: How) -> WireSettle {
     let delay = |given: Option<u64>| given.map_or(0, |ms| ms.max(1));
     let (outcome, delay_ms) = match how {

@@ -1,7 +1,7 @@
 //! Tests that dead letters are not lost when they are routed by key and cannot be delivered yet.
 //!
-//! Odd-numbered messages match no binding until the end. Even-numbered ones match two bindings, one
-//! of which stops routing whenever the user who created it loses permission. All must arrive
+//! Odd-numbered messages match no binding until the end. Even-numbered messages match two bindings.
+//! One of those stops routing while its creator lacks permission. All messages must arrive
 //! eventually.
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ const SOURCE: &str = "by-key";
 /// Routing keys, and the queues for them.
 const EVEN: &str = "even";
 const ODD: &str = "odd";
-/// A user, and the queue that it binds.
+/// The name of a user, and of the queue that this user binds.
 const WATCHER: &str = "watcher";
 
 fn grant() -> Grant {

@@ -1,5 +1,5 @@
-//! Tests that what an idempotent Kafka producer writes to a full queue reaches its dead-letter
-//! queue.
+//! Tests that records from an idempotent Kafka producer reach the dead-letter queue when they
+//! overflow a full queue.
 
 use quorate_client::{Forward, NewQueue, OnFull, SubscriptionSettings};
 

@@ -176,8 +176,8 @@ fn gate_binding() -> Binding {
     binding
 }
 
-/// Declares the drill's queues and bindings. The administrator declares the queue with the forward
-/// rule, because a rule stops working when its owner is deleted.
+/// Declares the drill's queues and bindings. A forward rule stops working when its owner is
+/// deleted, so the administrator declares the queue that has the rule.
 async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     let topology = owner.topology();
     for queue in DIRECT {

@@ -23,7 +23,8 @@ pub(in crate::drills) struct Ledger {
     partitions: u32,
     is_closed: Cell<bool>,
     confirmed: RefCell<BTreeSet<u64>>,
-    /// For each message that a client tried to acknowledge, whether that was confirmed.
+    /// The messages that a client tried to acknowledge, each with whether the acknowledgement was
+    /// confirmed.
     acknowledged: RefCell<BTreeMap<u64, bool>>,
     /// Each partition and position at which the message was seen.
     places: RefCell<BTreeMap<u64, BTreeSet<(u64, u64)>>>,
@@ -62,7 +63,8 @@ impl Ledger {
             let node = rng.below(NODES.len() as u64) as usize;
             if rng.percent(30) {
                 held.extend(self.receive(&host, node).await.unwrap_or_default());
-                // Leases that are kept are settled later, with those of other partitions.
+                // Acknowledge the held leases, abandon them, or keep them. Kept leases are settled
+                // later, in one request with leases from other partitions.
                 match rng.below(10) {
                     0..5 => drop(
                         self.acknowledge(&host, node, std::mem::take(&mut held))

@@ -86,7 +86,8 @@ impl Member {
     }
 }
 
-/// A consumer group's committed offset in partition 0, once no transaction has an offset pending.
+/// Fetches a consumer group's committed offset in partition 0. Waits until no open transaction has
+/// a pending offset there.
 pub(super) async fn committed(peer: &mut Peer, name: &str) -> Result<i64, Code> {
     let wanted = OffsetFetchRequestTopic::default()
         .with_name(topic(EVENTS))

@@ -289,7 +289,7 @@ impl Peer {
         Ok(*offset >= data.high_watermark)
     }
 
-    /// All committed numbers from an offset on, once no transaction is open.
+    /// Reads all committed numbers from `offset` on. Waits until no transaction is open.
     pub(in crate::drills) async fn read_all(
         &mut self,
         place: Place,

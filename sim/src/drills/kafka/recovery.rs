@@ -1,6 +1,7 @@
-//! Tests Kafka transactions across forced recoveries. First a partition is recovered from a replica
-//! that missed a commit, then the coordinator from one that missed a whole transaction and a
-//! commit. No transaction may stay open, and no reader may skip a new record.
+//! Tests Kafka transactions across forced recoveries. First, a partition is recovered from a
+//! replica that missed a commit. Then the transaction coordinator is recovered from a replica that
+//! missed a whole transaction and a commit. No transaction may stay open, and no reader may skip a
+//! new record.
 
 use std::ops::Range;
 
@@ -37,7 +38,8 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     recover_from(stage, &others)?;
     expect_records(stage, 0, &[1])?;
     write(stage, PLACE, 3)?;
-    // A reader that saw the lost record, and so resumes at offset 2, must still get the new one.
+    // A reader that saw the lost record resumes at offset 2. It must still receive the newly
+    // written record.
     expect_records(stage, 2, &[3])?;
 
     write(stage, READ_BY_GROUP, 6)?;
@@ -62,8 +64,8 @@ fn commit(stage: &mut Stage, offset: i64) -> Outcome {
     })
 }
 
-/// Checks that the older group offset, which the recovery brought back, is not below the
-/// partition's start. A client would then skip to the end and miss records.
+/// The recovery rolled the consumer group's committed offset back. Checks that this offset is not
+/// below the partition's start offset, or a client would skip to the end and miss records.
 fn check_restored_commit(stage: &mut Stage) -> Outcome {
     write(stage, READ_BY_GROUP, 7)?;
     let unread = operator_call(stage, "resume the group", async |mut peer| {

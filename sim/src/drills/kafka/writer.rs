@@ -77,7 +77,8 @@ impl Writer<'_> {
         let number = self.history.begin(self.nth);
         self.peer.add_partitions(id.clone(), by, &PLACES).await?;
         self.send_offset(by, number).await?;
-        // Keep the transaction open long enough to span a backup's snapshots of different shards.
+        // Keep the transaction open for a while, so that it can span the moments at which a backup
+        // snapshots different shards.
         sleep(ms(self.history.below(500))).await;
         for place in PLACES {
             self.peer.produce(place, by, sequence, number).await?;

@@ -27,7 +27,8 @@ use peer::{
 /// Each name is both an MQTT topic and the queue that receives that topic's messages.
 const NUMBERS: &str = "numbers";
 const WILLS: &str = "wills";
-/// Longer than the leader waits before it publishes the will of a lost connection.
+/// How long to wait for a will message. This exceeds the leader's delay before it publishes the
+/// will of a lost connection.
 const WILL_WAIT_MS: u64 = 15_000;
 
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! Encodes raw HTTP/2 frames, so that tests can send requests that no HTTP library would. The tests
 //! in `tests/blackbox` also use this file.
 
-/// The connection preface, which the client's settings follow.
+/// The HTTP/2 connection preface. The client's `SETTINGS` frame comes right after it.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Frame types, from RFC 9113.

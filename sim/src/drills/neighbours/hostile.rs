@@ -99,7 +99,8 @@ impl Abuse {
     }
 }
 
-/// Encodes calls to the RPC at `path`, whose request must have the queue's name in field 2.
+/// Encodes calls to the RPC at `path`. That RPC's request message must have the queue's name in
+/// field 2.
 fn read_request_frames(path: &str, queue: &str) -> Vec<u8> {
     let mut request = Vec::new();
     prost::encoding::string::encode(2, &queue.to_owned(), &mut request);

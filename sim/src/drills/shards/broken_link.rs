@@ -1,6 +1,7 @@
 //! Tests relays while the links between three partitions' leaders are cut, one at a time. Partition
-//! 1 sends messages and then a fan-in to partition 2, which is full. Partition 0 must hold back the
-//! fan-in's message until the earlier ones have arrived, without stalling its own publishes.
+//! 1 sends messages to partition 2, which is full, and then completes a fan-in whose message also
+//! goes there. Partition 0 must hold that message back until the earlier messages have arrived,
+//! without stalling its own publishes.
 
 use quorate_client::{Client, Error, Message, QueueSpec, Reason};
 
@@ -14,8 +15,8 @@ pub(in crate::drills) const SHAPE: Shape = Shape {
     ..Shape::ONE_SHARD
 };
 const QUEUE: &str = "events";
-/// How many messages precede the fan-in: enough that it would overtake one if order were not
-/// enforced.
+/// How many messages are sent before the fan-in's message. With this many, the fan-in's message
+/// would overtake one of them if order were not enforced.
 const EARLIER: u32 = 6;
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
@@ -66,7 +67,7 @@ async fn publish_and_receive(client: Client, fan_in: String) -> Result<Vec<u32>,
     let step = (0..EARLIER).fold(client.partition(1).transaction(), |step, value| {
         step.publish(&queue, message(value))
     });
-    // The commit blocks until its timeout, which is longer than partition 0 waits for an
+    // The commit blocks until it times out. That takes longer than partition 0 waits for an
     // unreachable source partition.
     let step = step.fan_in(&fan_in, (0, 1), &queue, message(EARLIER));
     ignore_reason(Reason::InTransit, step.commit().await)?;

@@ -114,7 +114,7 @@ fn wipe_first_host_of_shard(stage: &mut Stage, shard: u32) -> Outcome {
 }
 
 /// Moves a replica to a node that is down. The old node must keep its replica and its vote until
-/// the new one is back.
+/// the target node is back up.
 fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
     let now = hosts(stage, shard);
     let to = DATA_NODES
@@ -254,7 +254,7 @@ fn serve_without_shard_0(stage: &mut Stage) -> Outcome {
     for node in MEMBERS.into_iter().chain(DATA_NODES) {
         stage.world.crash(node, Loss::Unsynced);
     }
-    // A new client has to find the shard, and to authenticate.
+    // Restart the client, so that it must find the shard and authenticate while shard 0 is down.
     stage.world.start_client(LOAD);
     work(stage)?;
     work(stage)?;

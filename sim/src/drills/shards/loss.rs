@@ -24,7 +24,8 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     add_tenant(stage)?;
     add_tenant(stage)?;
     settle(stage)?;
-    // Lose two of a data shard's three nodes. Other shards may lose their majority with them.
+    // Lose two of a data shard's three nodes. Other shards on those nodes may lose their majority
+    // too.
     let mut lost = hosts(stage, stage.tenants[0].shard);
     lost.remove(stage.rng.below(3) as usize);
     recover_from(stage, &lost)?;
@@ -93,7 +94,8 @@ pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outc
     Ok(())
 }
 
-/// A backup of all shards, with the orders that each tenant had published and settled before it.
+/// A backup of all shards. For each tenant, it also records how many orders were published and
+/// settled before the backup.
 pub(in crate::drills) struct Backup(restore::SavedBackup, Vec<(u64, u64)>);
 
 pub(in crate::drills) fn back_up(stage: &mut Stage) -> Outcome<Backup> {

@@ -1,5 +1,5 @@
-//! Tests that shard 0 keeps its number of voters while nodes lose power as they are promoted or
-//! demoted. Also tests that a member without a Kafka listener hands over its leaderships.
+//! Tests that shard 0 keeps its number of voters, even if nodes lose power during their promotion
+//! or demotion. Also tests that a member without a Kafka listener hands over its leaderships.
 
 use quorate_machine::Versions;
 
@@ -89,8 +89,8 @@ fn fail_power_somewhere(stage: &mut Stage) {
     }
 }
 
-/// Waits until shard 0 has `count` voters, and every node that is not kept down runs in its
-/// assigned role.
+/// Waits until shard 0 has `count` voters, and every node runs in its assigned role. Ignores nodes
+/// that the drill keeps down.
 fn await_voters(stage: &mut Stage, count: usize) -> Outcome {
     let is_settled = |stage: &Stage| {
         let nodes = &stage.world.nodes;

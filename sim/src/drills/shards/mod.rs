@@ -57,7 +57,8 @@ pub(super) fn create_admin(stage: &mut Stage) -> Outcome {
     })
 }
 
-/// Treats an error with this reason as success, since an earlier attempt caused it.
+/// Treats an error with this `reason` as success. Use it in retried calls, where such an error
+/// means that an earlier attempt took effect.
 fn ignore_reason<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Err(error) if error.reason() != Some(&reason) => Err(error),

@@ -58,8 +58,9 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         let namespaces = client.with_timeout(SLOW).namespaces();
         namespaces.add_partitions("default", PARTITIONS, 0).await
     })?;
-    // New partitions must hold back their messages until the old backlog is done. Consume each
-    // directly, since a consumer of the whole queue would give them no credit and so test nothing.
+    // New partitions must hold back their messages until the old backlog is done. Consume each new
+    // partition directly. A consumer of the whole queue would give those partitions no credit, and
+    // so would not test this.
     for partition in 1..PARTITIONS {
         let worker = Rc::clone(&progress);
         stage.add_load(move |client| Rc::clone(&worker).consume(client.partition(partition)));
@@ -90,8 +91,8 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     audit(stage)
 }
 
-/// Checks that a new leader waits before it partitions a queue: other partitions may have published
-/// to that queue, which only the former leader would know.
+/// Checks that a new leader waits before it partitions a queue. Other partitions may recently have
+/// published to the queue, and only the former leader would know that.
 fn partition_after_a_leader_change(stage: &mut Stage) -> Outcome {
     settle(stage)?;
     stage.operator_call("create another queue", async |client| {
@@ -114,8 +115,8 @@ fn partition_after_a_leader_change(stage: &mut Stage) -> Outcome {
 }
 
 impl Progress {
-    /// Publishes numbered messages for one key. Repeats each until it is confirmed, so a number may
-    /// be stored twice.
+    /// Publishes numbered messages for one key. Retries each publish until it is confirmed, so a
+    /// number may be stored twice.
     async fn publish(self: Rc<Self>, client: Client, key: usize) {
         let queue = client.queue::<Numbered>(QUEUE);
         while !self.is_closed.get() {

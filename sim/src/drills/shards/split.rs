@@ -148,7 +148,8 @@ fn split_until_done(
     Ok(target)
 }
 
-/// Checks that a partition added while partition 0 is moving out of shard 0 is not left in shard 0.
+/// Adds a partition while a split moves partition 0 out of shard 0. Checks that the new partition
+/// is not left behind in shard 0.
 fn add_partition_during_split(stage: &mut Stage) -> Outcome {
     let name = "annex";
     let (target, shards) = stage.operator_call("add a partition", move |client| async move {

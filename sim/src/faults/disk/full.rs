@@ -33,7 +33,8 @@ impl Injector for Full {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // The node may have started since the last tick, and the full disk may still make it exit.
+        // Allow the node to exit during startup. It may have started since the last tick, and
+        // already have hit the full disk.
         site.ledger.allow_exit_at_start(self.node);
         self.set_disk_full(site, false);
     }

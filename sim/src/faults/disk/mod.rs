@@ -47,8 +47,8 @@ fn any_replica(site: &mut FaultContext<'_>, node: usize) -> PathBuf {
     quorate_storage::shard_dirs::path(Path::new(""), if is_held { shard } else { 0 })
 }
 
-/// The files that `victim` refers to in a replica's directory. For the state database, only its
-/// current generation.
+/// The files that `victim` refers to in a replica's directory. For the state database, returns only
+/// the current generation's file.
 fn victim_paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     match victim {
         Victim::Log => {
@@ -83,8 +83,9 @@ fn corruptible_ranges(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
         .collect()
 }
 
-/// The byte ranges of a log segment's batches, except the last. Damage to the last batch would look
-/// like a torn write, and a real drive does not lose what it has just written synchronously.
+/// The byte ranges of a log segment's batches, except the last batch. Damage to the last batch
+/// would look like a torn write. It would also be unrealistic, because a drive does not lose what
+/// it has just written synchronously.
 fn batch_ranges(file: &[u8]) -> Vec<Range<usize>> {
     let u32_at = |at: usize| {
         file.get(at..at + 4)

@@ -26,8 +26,8 @@ impl Move {
 
 impl Injector for Move {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        // Until the cluster has formed, nodes know each other only from the address list, so all
-        // must restart with the new one.
+        // Until the cluster has formed, nodes know each other only from the address list. So before
+        // then, restart every node with the new list.
         self.nodes = match self.whom.filter(|_| has_formed(site.world)) {
             Some(whom) => vec![site.find(whom)],
             None => (0..site.world.nodes.len()).collect(),

@@ -8,8 +8,8 @@ use crate::plan::Target;
 /// A process crash or power failure on one node.
 pub(in crate::faults) struct Crash {
     whom: Target,
-    /// How many more disk operations happen before the crash. 0 means that it crashes between two
-    /// ticks.
+    /// How many more disk operations happen before the crash. 0 means that the node crashes between
+    /// two ticks.
     ops: u64,
     after: bool,
     loss: Loss,

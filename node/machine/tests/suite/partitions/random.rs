@@ -36,7 +36,8 @@ const NAMES: [&str; 3] = ["a", "b", DEAD];
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Creates the queue with this many partitions, or raises its partition count to that.
+    /// Creates the queue with this many partitions, or raises an existing queue's partition count
+    /// to this number.
     Partition(&'static str, u32),
     Change(&'static str, Change),
     /// Publishes in the partition `at`. If that is `None`, the request names no partition.
@@ -49,11 +50,11 @@ enum Step {
     Resend(u32),
     Transact(Option<u32>, Vec<(&'static str, Vec<Message>)>),
     Joins(u32, Vec<Join>),
-    /// In the given partition, cancels the wait for an event if the flag is set, and otherwise
-    /// deletes the fan-in or event.
+    /// Deletes the fan-in or event, from the given partition. If the flag is set, cancels the wait
+    /// for the event instead.
     Remove(u32, Join, bool),
-    /// A transaction with these changes to fan-ins and events, which also deletes the first one's
-    /// stored state.
+    /// A transaction with these changes to fan-ins and events. It also deletes the stored state of
+    /// the first change's fan-in or event.
     Reuse(u32, Vec<Join>),
     /// Marks these partitions as down, so that messages without a key avoid them.
     Avoid(BTreeSet<u32>),
@@ -63,8 +64,8 @@ enum Step {
         count: u32,
         fails: bool,
     },
-    /// Relays the oldest batches that some target partition lacks. They arrive now, or only at a
-    /// later point in the history.
+    /// Relays the oldest batches that some target partition lacks. With `is_late`, they arrive only
+    /// at a later point in the history.
     Send {
         lane: Index,
         parcels: usize,
@@ -162,8 +163,8 @@ struct Settings {
     max_length: u64,
     /// Whether failed messages are forwarded to [`DEAD`].
     forwards: bool,
-    /// Whether the second subscription, which matches no message, is paused. `None` if it does not
-    /// exist.
+    /// Whether the second subscription is paused; `None` if it does not exist. Its filter matches
+    /// no message.
     spare: Option<bool>,
 }
 
@@ -181,8 +182,8 @@ struct Run {
     /// target partition.
     arrived: BTreeSet<(u32, u64, u32)>,
     flights: Vec<Flight>,
-    /// The acknowledgements that source partitions have received: by source, outbox and target, the
-    /// sequence number below which everything has arrived.
+    /// Relay acknowledgements that source partitions have received, keyed by source, outbox and
+    /// target. Everything below the stored sequence number has arrived.
     acked: BTreeMap<(u32, Bytes, u32), u64>,
     /// The last batch that each partition's producer published, by partition.
     sessions: Vec<Publish>,
@@ -256,8 +257,8 @@ impl Run {
             }
             Step::Transact(at, mut parts) => {
                 let (at, namespace) = entry_point(at);
-                // Publish by subject instead in partition 0, which resolves exchanges itself.
-                // `exchanges.rs` covers that case.
+                // In partition 0, replace publishes through exchanges with publishes by subject.
+                // That partition resolves exchanges locally, and `exchanges.rs` covers that case.
                 parts
                     .iter_mut()
                     .filter(|(queue, _)| at == 0 && *queue == EXCHANGES)
@@ -573,9 +574,9 @@ impl Run {
         }
     }
 
-    /// Delivers all pending traffic between partitions. Four rounds cover the longest chain: a
-    /// queue definition, a change to a fan-in or event, a message that partition 0 passes on, and
-    /// its arrival.
+    /// Delivers all pending traffic between partitions. The longest chain takes four rounds: a
+    /// queue definition, then a change to a fan-in or event, then a message to partition 0, then
+    /// that message to its final partition.
     fn drain(&mut self) {
         for _ in 0..4 {
             self.sendable_relays(usize::MAX)
@@ -599,8 +600,8 @@ impl Run {
         })
     }
 
-    /// Once every queue exists and has no length limit, everything must arrive, and all partitions
-    /// must agree.
+    /// Creates every queue and removes all length limits. Every relayed message must then arrive,
+    /// and all partitions must agree.
     fn finish(&mut self) {
         for name in NAMES {
             self.step(Step::Partition(name, 0));

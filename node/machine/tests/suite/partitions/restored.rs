@@ -1,5 +1,5 @@
-//! Restores partition 0 alone from a backup, and checks that the other partitions lose nothing and
-//! send it their queue definitions.
+//! Restores partition 0 alone from a backup. Checks that the other partitions lose nothing, and
+//! that they send their queue definitions back to partition 0.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::outbox::{delete, set_limit};
 
-/// The partitions outside partition 0's shard, which the restore does not affect.
+/// The partitions that a restore of partition 0 does not affect, because they are in other shards.
 const HEALTHY: [u32; 2] = [1, 3];
 
 impl Cluster {
@@ -180,7 +180,8 @@ fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_d
         let backlogs = cluster.backlogs(1);
         let settings = cluster.settings(1);
         cluster.restore_partition_0(backup, 1000);
-        // Create another queue first, so that the recreated one gets a higher id than it had.
+        // Create another queue first, so that the recreated queue gets a higher id than before the
+        // restore.
         cluster.define(plain("other"));
         cluster.define(create(new, 2));
         for at in HEALTHY {

@@ -165,7 +165,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
     ops_setting_limits()
         .into_iter()
         .for_each(|op| cluster.assert_invalid(0, op, "limits"));
-    // A declaration never changes `single_active`.
+    // Skip the `single_active` option, because redeclaring a queue never changes it.
     for options in unsupported_queue_options()
         .into_iter()
         .filter(|options| !options.single_active)
@@ -583,9 +583,9 @@ fn put(key: &str) -> Vec<Put> {
 }
 
 impl Cluster {
-    /// Tries a KV write in a transaction that requires a lease of this queue. Returns the KV's
-    /// partition count if that is rejected as cross-partition. All of the queue's partitions must
-    /// agree on whether it is.
+    /// Tries a KV write in a transaction that requires a lease of this queue. If the write is
+    /// rejected as cross-partition, returns the KV's partition count. Every partition of the queue
+    /// must give the same verdict.
     #[track_caller]
     fn conflicting_kv_partitions(&mut self, queue: &str) -> Option<u32> {
         let count = read::partitions(self.store(0), "", queue).expect("it exists");

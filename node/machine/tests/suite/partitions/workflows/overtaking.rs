@@ -1,5 +1,5 @@
-//! Tests that signals, cancels and resumes overtake earlier relayed messages that a workflow
-//! rejects.
+//! Tests that relayed signals, cancels and resumes overtake earlier messages that are blocked
+//! because the workflow rejects them.
 
 use std::assert_matches;
 
@@ -17,8 +17,8 @@ use super::{
 };
 
 impl Cluster {
-    /// The relay command with only those items of `outbox` that may overtake: child run starts,
-    /// signals, cancels and resumes. Assumes that none was removed yet.
+    /// Builds a relay command from the items of `outbox` that may overtake blocked ones: child run
+    /// starts, signals, cancels and resumes. Assumes that no item has left the outbox yet.
     pub(super) fn overtaking_relay(&self, outbox: &Outbound) -> Relay {
         let store = self.store(outbox.source);
         let (page, _) = read::queued(store, &outbox.key, 0).expect("memory works");
@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     /// Applies a relay command that bypasses blocked batches. Returns the sequence numbers of the
-    /// accepted ones, which the source must remove from its outbox.
+    /// batches that were accepted. The source partition must remove those from its outbox.
     #[track_caller]
     fn apply_overtaking_relay(&mut self, relay: &Relay) -> Vec<u64> {
         match self.ok(0, relay.clone()) {

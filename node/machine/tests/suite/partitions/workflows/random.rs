@@ -44,8 +44,8 @@ enum Step {
     Record {
         lease: Index,
         then: Then,
-        /// The defect to inject into a journal update: 1 makes its lease token stale, 2 its
-        /// sequence number, and 3 its `seen` field.
+        /// The defect to inject into a journal update. 1 means a stale lease token, 2 a wrong
+        /// sequence number, and 3 a wrong `seen` field.
         flaw: u8,
         entries: Vec<Entry>,
         sleep_ms: Option<u64>,

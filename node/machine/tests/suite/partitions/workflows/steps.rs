@@ -473,7 +473,8 @@ fn repeated_step_with_a_chosen_id_is_not_refused_for_its_own_message() {
 #[test]
 fn run_that_is_started_again_takes_over_its_open_step() {
     let mut cluster = with_two_subscriptions();
-    // Start the run again, as after a restore: it gets another position, but the same step ids.
+    // Start the run again, as after a restore. The new run gets another position, but uses the same
+    // step ids.
     cluster.start("again", "");
     call_step(&mut cluster, "again", "bank", "step");
     execute_step(&mut cluster, 0, Ok("7"));
