@@ -47,7 +47,8 @@ pub enum Start {
 /// Makes a single node lose two writes: the first batch of a reused log segment, and the write that
 /// `lost` names. Then cuts the node's power. With `unseen`, the remaining safeguard is disabled.
 ///
-/// # Errors @@
+/// # Errors
+/// If the run does not get that far.
 pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     let (besides, bug) = match lost {
         Lost::Erase => (Turn::Erase, Bug::ContinuationIgnored),
