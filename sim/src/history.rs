@@ -136,7 +136,7 @@ pub enum Call {
         /// How long the consumer's session outlives its stream, in milliseconds.
         session_timeout_ms: u64,
     },
-    /// Changes how many messages a consumer may hold. It has no response.
+    /// Changes how many messages a consumer may hold. This call has no response.
     Credit {
         /// The queue.
         queue: String,
@@ -278,7 +278,8 @@ pub enum Answer {
     Transacted {
         /// The version of the KV key that the transaction wrote.
         version: u64,
-        /// The positions of its messages, in the order of [`Call::Transact`]'s `sends`.
+        /// The positions of the transaction's messages, in the order of [`Call::Transact`]'s
+        /// `sends`.
         positions: Vec<u64>,
     },
     /// The queue and position of each copy that [`Call::PublishVia`] stored.

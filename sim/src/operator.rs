@@ -1,5 +1,5 @@
-//! The operator of a simulated cluster, who prepares its layout, changes it during the faults, and
-//! repairs it. The operator uses the client host that later drains the queues.
+//! The simulated cluster operator, who sets up the shard layout, changes it during the faults, and
+//! repairs it. The operator runs on the client host that later drains the queues.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +21,14 @@ use crate::workload::flows::{self, Book, LEDGER};
 use crate::workload::runs;
 use crate::world::World;
 
-/// The timeout of the operator's calls, some of which wait for other shards.
+/// The timeout of the operator's calls. It is long because some of the calls wait for other shards.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(300);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The namespace that is created during the faults.
 const ADDED: &str = "added";
-/// No split begins once there are this many data shards, each of which slows the run down.
+/// The operator starts no shard split once there are this many data shards. Each extra shard slows
+/// the run down.
 const SHARDS_MAX: usize = 5;
 /// The fault number used to stall consumers while a queue is repartitioned. No real fault has this
 /// number.
@@ -49,9 +50,11 @@ pub(crate) struct Operator {
     layout: Layout,
     book: Book,
     waiting: Rc<RefCell<Vec<Job>>>,
-    /// Counts the running jobs: each holds a clone until it is done.
+    /// Counts the running jobs through its reference count. Each job holds a clone until it is
+    /// done.
     jobs: Rc<()>,
-    /// Counts the running jobs that change the ledger queue: each holds a clone until it is done.
+    /// Counts the running jobs that change the ledger queue. Each such job holds a clone until it
+    /// is done.
     ledger_jobs: Rc<()>,
 }
 
@@ -141,8 +144,8 @@ impl Operator {
                 let partition = rng.below(pages.ledger_partitions.into()) as u32;
                 pages.stalled.insert(number, partition);
             }
-            // Skip this before format version 7, where a recreated queue receives relayed messages
-            // a second time.
+            // Do not recreate a partitioned queue before format version 7. In older versions, the
+            // recreated queue would receive relayed messages a second time.
             Action::Recreate if self.layout.partitions > 0 && !has_version_7(world) => {}
             Action::Recreate | Action::Raise if Rc::strong_count(&self.ledger_jobs) == 1 => {
                 let busy = Rc::clone(&self.ledger_jobs);
@@ -269,7 +272,8 @@ impl Operator {
         });
     }
 
-    /// Makes a shard's only remaining replica its only member.
+    /// Recovers a shard that has lost its majority, by making the replica on `survivor` its only
+    /// member.
     pub(crate) fn recover(&self, shard: u32, survivor: String) {
         self.add_retried("recover a shard", async move |context| {
             ignore_reason(
@@ -359,7 +363,8 @@ async fn run_queued_jobs(context: JobContext, waiting: Rc<RefCell<Vec<Job>>>) {
     }
 }
 
-/// Treats an error with this reason as success, since an earlier attempt caused it.
+/// Treats an error with this `reason` as success. Use it in retried calls, where such an error
+/// means that an earlier attempt took effect.
 fn ignore_reason<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Err(error) if error.reason() != Some(&reason) => Err(error),
@@ -444,8 +449,8 @@ impl JobContext {
     }
 
     async fn create_ledger(&self, rng: &mut Rng) {
-        // These endings impair one partition while another keeps working, so they need two
-        // partitions.
+        // These end-of-run scenarios impair one partition while another keeps working, so they need
+        // two partitions.
         let needs_two = matches!(self.layout.ending, Ending::Full | Ending::Down);
         let partitions = if self.layout.partitions > 0 && (needs_two || rng.percent(50)) {
             2
@@ -479,8 +484,9 @@ impl JobContext {
         }
         self.book.open().record_ledger_repartition(count);
         let queues = self.home_namespace_client().queues();
-        // Remap keys only while the count is still lower. Once it is raised, remapping again would
-        // move the right to use local KV keys to the ledger queue.
+        // Set `remap_keys` only while the queue still has fewer partitions than `count`. Setting it
+        // again afterwards would repartition the namespace's KV to match the ledger queue. The
+        // other workflow queues could then no longer use local KV keys.
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;
             let raised = queues.repartition(LEDGER, count, 0, remap_keys).await;

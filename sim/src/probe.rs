@@ -13,8 +13,9 @@ use quorate_simpoint::{Applied, Bug, Component, Probe};
 use crate::plan::Profile;
 use crate::seed::Rng;
 
-/// The CPU cost of reading or writing a row: tree lookups, a checksum and a copy. A million
-/// messages that fall due together take about 3.5 s of one core, at about two rows each.
+/// The CPU cost of reading or writing a row: tree lookups, a checksum and a copy. For comparison, a
+/// million messages that fall due together touch about two million rows, and take about 3.5 s of
+/// one core.
 const ROW_COST: Duration = Duration::from_micros(2);
 /// The CPU cost of encoding, decoding, hashing and copying 1000 bytes.
 const KILOBYTE_COST: Duration = Duration::from_nanos(1500);
@@ -204,8 +205,8 @@ impl Probe for Points {
         (self.clock_ms)()
     }
 
-    /// Draws the limit on rows per log entry, for two runs in three. It is fixed for the whole run,
-    /// because every node must defer the same work.
+    /// In two runs out of three, draws a low limit on the rows that one log entry may touch. The
+    /// limit is fixed for the whole run, because every node must defer the same work.
     fn entry_rows(&self) -> Option<u64> {
         let mut rng = Rng::new(self.seed, "machine/entry_rows");
         let drawn = (!rng.percent(33)).then(|| *rng.pick(&[30, 100, 300, 4000]));
@@ -238,7 +239,8 @@ impl Probe for Points {
         let mut owed = self.costs.owed.borrow_mut();
         let owed = owed.entry(here).or_default();
         *owed += cost;
-        // Timers have millisecond resolution, so carry the remainder over.
+        // Charge only whole milliseconds, because that is the timers' resolution. The remainder is
+        // charged later.
         let spent = Duration::from_millis(owed.as_millis() as u64);
         *owed -= spent;
         spent

@@ -22,7 +22,8 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// Standard output with a large buffer; a write for each line would cost more than the run.
+/// Standard output with a large buffer. One system call per trace line would take longer than the
+/// simulation itself.
 type Out = Arc<Mutex<BufWriter<io::Stdout>>>;
 
 struct Line(Out);

@@ -12,8 +12,8 @@ use crate::world::{Hosted, World};
 const MEMORY: &str = "memory";
 const WORK: &str = "entry-work";
 
-/// The most rows that one entry may touch. Removing a batch of 4096 messages with ids and deadlines
-/// touches about 30,000. Timers, sweeps and moves work in smaller steps.
+/// The most storage rows that one Raft entry may touch. The worst case, deleting a batch of 4096
+/// messages with ids and deadlines, touches about 30,000. Background work uses smaller steps.
 pub(super) const ENTRY_ROWS_MAX: u64 = 32_768;
 
 const KIB: u64 = 1 << 10;

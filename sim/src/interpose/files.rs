@@ -12,8 +12,8 @@ pub(crate) trait Hook {
     /// Called before a write. Returns how many of the bytes to write.
     fn write(&self, fd: c_int, bytes: &[u8], offset: u64) -> Result<usize, c_int>;
 
-    /// Called before preallocating up to offset `to`. Returns `true` if the real file only needs
-    /// that length, without allocated space.
+    /// Called before preallocating up to offset `to`. Returns `true` if it is enough to extend the
+    /// real file, without allocating space for it.
     fn allocate(&self, fd: c_int, to: u64) -> Result<bool, c_int>;
 
     /// Called before a resize.
@@ -147,8 +147,8 @@ pub unsafe fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_in
     }
 }
 
-/// Extends a file without allocating space, so that the real files use only what was written to
-/// them.
+/// Extends a file without allocating space. The simulation's real files then take up only the space
+/// that was written.
 fn extend_sparse(fd: c_int, to: u64) -> c_int {
     let mut stat = std::mem::MaybeUninit::<libc::stat>::uninit();
     // Safety: the pointer is to a `stat`, which is initialized if the call succeeded.

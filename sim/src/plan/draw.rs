@@ -229,7 +229,8 @@ fn draw_crash_installing(rng: &mut Rng, nodes: usize, target: Option<Target>) ->
 
 fn draw_slow_disk(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     let least = draw_duration_ms(rng, 5, 5000);
-    // Operations that start on the slow disk must finish before the healed nodes have to agree.
+    // Bound the latency. Disk operations that start during the fault must finish before the final
+    // deadline for the nodes to agree.
     Fault::SlowDisk {
         whom: target_or_random(rng, nodes, target),
         latency: (least, least + draw_duration_ms(rng, 1, 10_000)),

@@ -29,8 +29,8 @@ pub(crate) enum Shape {
     Ring,
     /// Two halves, and one node that reaches both.
     Bridge { bridge: usize, half: Vec<usize> },
-    /// Every node reaches only the target node. Only the target could win an election, but the old
-    /// leader's heartbeats keep it from starting one.
+    /// Every node reaches only the target node. Only the target could win an election, but it
+    /// starts none, because it still gets the old leader's heartbeats.
     Star(Target),
     /// Drops everything that one node sends.
     Mute(Target),
@@ -122,8 +122,8 @@ pub(crate) enum Fault {
     Full(Target),
     /// A disk is slow.
     SlowDisk { whom: Target, latency: Latency },
-    /// The node crashes, and its disk is corrupted before it restarts. Like the next three faults,
-    /// it targets only the plan's damageable nodes.
+    /// The node crashes, and its disk is corrupted before it restarts. This fault targets only the
+    /// plan's damageable nodes, as do `Rot`, `Lies` and `LostDisk`.
     AtRest {
         node: usize,
         victim: Victim,
@@ -149,17 +149,17 @@ pub(crate) enum Fault {
         behind: Duration,
         loss: Loss,
     },
-    /// The leader is cut off from its peers but not from clients. The peers restart, which makes
-    /// them forget its lease, and their connections to it are refused.
+    /// The leader is cut off from its peers but not from clients. The peers restart, so they forget
+    /// the leader's lease. Their connections to the leader are refused.
     Depose { loss: Loss },
-    /// The log's device stalls, the state's does not; then the power fails.
+    /// Writes to the Raft log stall while writes to the state continue. Then the power fails.
     LogStalls { whom: Target, loss: Loss },
     /// A running or crashed member is removed, and rejoins as a new one.
     Remove { whom: Target, dead: Option<Loss> },
     /// The nodes restart gracefully with the next version, one at a time. Meanwhile the leader is
     /// repeatedly asked to raise the active version.
     Upgrade { apart: Duration },
-    /// Each node's disk has `left` bytes free, and the write that exceeds that is cut short.
+    /// Each node's disk has only `left` bytes free. The write that runs out of space is cut short.
     Scarce { left: Vec<u64> },
     /// A running node's disk stops responding.
     Hang(Target),
@@ -231,7 +231,7 @@ pub enum Kind {
     Lies,
     /// A disk is replaced by an empty one.
     LostDisk,
-    /// A leader is cut off from the others while these restart.
+    /// The leader is cut off from the other nodes while they restart.
     Depose,
     /// A log's device stalls before the power fails.
     LogStalls,
@@ -428,8 +428,8 @@ impl fmt::Display for Fault {
 /// A fault with its start and end times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scheduled {
-    /// The fault's number in the plan, which stays the same when other faults are left out. It
-    /// seeds the fault's random choices.
+    /// The fault's number in the plan. The number seeds the fault's random choices, and stays the
+    /// same when other faults are left out.
     pub(crate) number: usize,
     /// When the fault begins, measured from the start of the fault schedule.
     pub(crate) at: Duration,

@@ -83,7 +83,7 @@ impl Default for Layout {
 }
 
 impl Layout {
-    /// The layout of a seed, with the choices that a profile fixes.
+    /// Draws a seed's layout. Choices that `profile` fixes override the random ones.
     pub(crate) fn new(seed: u64, profile: &Profile) -> Self {
         let drawn = match seed % 5 {
             _ if profile.plain => Spread::OneShard,
@@ -95,8 +95,8 @@ impl Layout {
             profile.layout.unwrap_or(drawn),
             &mut Rng::new(seed, "layout"),
         );
-        // Every third seed runs an upgrade, which with one shard may start from any old version.
-        // Such seeds get no random quotas or ending.
+        // Every third seed runs an upgrade. With one shard, that upgrade may start from any old
+        // format version, so such seeds get no random quotas or end-of-run scenario.
         let draws = !profile.plain && (layout.is_sharded() || !seed.is_multiple_of(3));
         let rng = &mut Rng::new(seed, "layout/quotas");
         let drawn = rng.percent(30) && draws;

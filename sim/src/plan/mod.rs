@@ -79,7 +79,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// The plan of a seed, with the choices that a profile fixes.
+    /// Draws a seed's plan. Choices that `profile` fixes override the random ones.
     pub(crate) fn new(seed: u64, seconds: u64, profile: &Profile) -> Plan {
         let layout = Layout::new(seed, profile);
         let mut plan = Plan::draw_plan(seed, seconds, layout.clone());
@@ -160,8 +160,8 @@ impl Plan {
         self.layout = layout;
     }
 
-    /// Draws the faults, including one rolling upgrade that spans most of the run. An upgrade of
-    /// random length would often end before its last node.
+    /// Draws the faults, including one rolling upgrade that spans most of the run. With a random
+    /// duration, the upgrade would often end before it reached the last node.
     fn draw_faults_around_an_upgrade(&mut self) {
         self.kinds.retain(|kind| {
             !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.can_destroy_data()
@@ -231,7 +231,8 @@ impl Plan {
                     16_000
                 },
             );
-            // Deposing a leader must last at least a second, so that another node can be elected.
+            // A `Depose` fault must last at least a second, so that another node can be elected in
+            // the meantime.
             let shortest = if kind == Kind::Depose { 1000 } else { 20 };
             let (shortest, longest) = profile
                 .lasts_ms
@@ -261,8 +262,8 @@ impl Plan {
             }
         }
         drawn.extend(self.draw_actions(profile));
-        // Sorting keeps the order within each kind: the sort is stable, and one kind's start times
-        // only increase.
+        // This sort keeps the order of the faults of each kind. The sort is stable, and the start
+        // times within a kind only increase.
         drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind()));
         let numbered = drawn.into_iter().enumerate();
         self.faults = numbered
@@ -466,8 +467,8 @@ fn draw_raft_settings(rng: &mut Rng) -> quorate_raft::Settings {
     let election_ms_max = rng.between(election_ms_min + 100, 1500);
     let log_bytes_max = match rng.below(3) {
         0 => 64 << 20,
-        // A run writes a few MiB of log, at least one block per entry. A lower size limit forces
-        // purges, so that returning followers need snapshots.
+        // Draw a log size limit below the few MiB that a run writes, at one block or more per
+        // entry. The limit forces purges, so that returning followers need snapshots.
         _ => rng.magnitude(16 << 10, 2 << 20),
     };
     quorate_raft::Settings {
@@ -512,7 +513,8 @@ fn draw_thin_disks(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     (0..nodes).filter(|_| rng.percent(50)).collect()
 }
 
-/// Draws the admission budget, which is usually low enough for a run's clients to reach.
+/// Draws a node's memory budget for unanswered requests. It is usually low enough for a run's
+/// clients to reach.
 fn draw_unanswered_bytes_max(rng: &mut Rng) -> u64 {
     match rng.below(4) {
         0 => 256 * MIB,
@@ -523,7 +525,8 @@ fn draw_unanswered_bytes_max(rng: &mut Rng) -> u64 {
 /// Draws a random subset of the fault kinds, which is empty for some seeds.
 fn draw_fault_kinds(rng: &mut Rng) -> BTreeSet<Kind> {
     let percent = *rng.pick(&[0, 10, 20, 35, 35, 50, 50, 70, 100]);
-    // Draw for every kind, so that excluding one does not change the others.
+    // Draw a random number for every kind of fault, so that excluding one kind does not change the
+    // draws for the others.
     Kind::ALL
         .into_iter()
         .filter(|_| rng.percent(percent))
@@ -531,8 +534,8 @@ fn draw_fault_kinds(rng: &mut Rng) -> BTreeSet<Kind> {
 }
 
 /// Removes fault kinds that conflict. Only a minority of nodes may be damaged, and none while
-/// members are being removed. Upgrades exclude faults that make a node rejoin, because a node with
-/// the old version would be rejected if the active version was raised in its absence.
+/// members are being removed. Upgrades also conflict with faults that make a node rejoin. If the
+/// format version were raised while such a node was away, its old release would be rejected.
 fn without_conflicts(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
         let has_conflict = kinds

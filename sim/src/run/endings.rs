@@ -1,5 +1,5 @@
-//! End-of-run scenarios, in which one shard or partition fails after the other faults are healed,
-//! while the clients keep working. With no other faults, the checks can demand progress, and know
+//! End-of-run scenarios. After the other faults are healed, one shard or partition fails while the
+//! clients keep working. Because no other fault is active, the checks can demand progress, and know
 //! exactly which data an operator has given up.
 
 use std::collections::BTreeSet;
@@ -47,7 +47,8 @@ impl Run {
             return Ok(());
         }
         self.workload.stop_killing(&mut self.world);
-        // Pause balancing, or a replica might move while this scenario picks and stops its nodes.
+        // Pause balancing. Otherwise a replica might move while this scenario picks and stops
+        // nodes.
         self.operator.pause_balancing(true);
         self.await_operator()?;
         self.await_members()?;
@@ -76,8 +77,8 @@ impl Run {
         self.await_operator()
     }
 
-    /// Upgrades all nodes to the current format. In older formats, relayed messages are confirmed
-    /// for all target partitions together, so one impaired partition would delay the others.
+    /// Upgrades all nodes to the current format. Older formats confirm relayed messages for all
+    /// target partitions together. One impaired partition would then delay the others.
     fn finish_the_upgrade(&mut self) -> Result<(), Stop> {
         let is_current = |run: &Self| {
             let replicas = run.world.replicas();
@@ -119,8 +120,8 @@ impl Run {
         Ok(true)
     }
 
-    /// Stops a majority of one data shard's nodes, while partition 0 and shard 0 keep their
-    /// majorities. Returns `false` if that is impossible.
+    /// Stops a majority of one data shard's nodes. Shard 0 and partition 0's shard must keep their
+    /// majorities. Returns `false` if no such set of nodes exists.
     fn stop_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let world = &self.world;
         let is_down = |shard: u32, stopped: &[usize]| {
@@ -153,8 +154,8 @@ impl Run {
         })
     }
 
-    /// Destroys and repairs a data shard. Spares partition 0 of a partitioned namespace, for which
-    /// the manual has different steps.
+    /// Destroys and repairs a data shard. Never picks the shard of a partitioned namespace's
+    /// partition 0, because the manual prescribes a different repair for that shard.
     fn lose_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let is_spared = |shard: u32| shard == 0 || placement.0.len() > 1 && shard == placement.0[0];
         let mut shards = self.world.shard_ids();
@@ -182,8 +183,8 @@ impl Run {
         Ok(true)
     }
 
-    /// Recovers the shard from the replica on `hosts[0]`, which is stopped early so that it lacks
-    /// the last entries.
+    /// Recovers the shard from the replica on `hosts[0]`. That node is stopped before the others,
+    /// so its replica lacks the last entries.
     fn recover(&mut self, shard: u32, hosts: &[usize]) -> Result<(), Stop> {
         let survivor = self.world.nodes[hosts[0]].name();
         self.begin_ending("recover-shard", format!("shard {shard} from {survivor}"));

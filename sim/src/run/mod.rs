@@ -35,7 +35,7 @@ use crate::world::World;
 
 /// The most extra time that clients get if they have completed too few operations.
 const EXTRA_WORK_MAX: Duration = Duration::from_secs(120);
-/// How often to check whether they have completed enough.
+/// How often to check whether the clients have completed enough operations.
 const EXTRA_WORK_STEP: Duration = Duration::from_secs(5);
 /// Deadline for draining the queues at the end.
 const DRAIN_MAX: Duration = Duration::from_secs(120);
@@ -271,8 +271,8 @@ impl Run {
         self.await_operator()
     }
 
-    /// Lets the clients continue without faults until there are enough operations to check. They
-    /// may have been mostly idle, or held up by faults.
+    /// Lets the clients continue without faults until there are enough operations to check. So far,
+    /// the clients may have been mostly idle, or held up by faults.
     fn work_until_covered(&mut self) -> Result<(), Stop> {
         let end = self.world.elapsed() + EXTRA_WORK_MAX;
         while self

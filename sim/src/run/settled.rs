@@ -22,8 +22,9 @@ pub(super) fn have_same_applied_index(world: &World) -> bool {
     })
 }
 
-/// Whether every replica has a committed membership that lists each running replica once, as a
-/// voter, and each data shard is on the nodes that the catalogue assigns.
+/// Whether the membership of every shard has settled. Each replica's committed membership must list
+/// every running replica once, as a voter. Each data shard must be on the nodes that the catalogue
+/// assigns to it.
 pub(super) fn has_settled_membership(world: &World) -> bool {
     let are_voters = |replicas: Vec<Hosted>| {
         replicas.iter().all(|replica| {
@@ -49,7 +50,7 @@ pub(super) fn has_settled_membership(world: &World) -> bool {
 }
 
 /// Whether each data shard has all its replicas, so that it can survive a lost disk. A shard may
-/// form with only a majority of them.
+/// form with only a majority of its replicas.
 pub(super) fn has_all_replicas(world: &World) -> bool {
     let wanted = world.nodes.len().min(Sharding::default().replicas);
     let is_complete = |entry: &ShardEntry| entry.nodes.len() >= wanted;

@@ -14,7 +14,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(20);
 const SHARDS_SETTLE_MAX: Duration = Duration::from_secs(90);
 /// Deadline for the operator's jobs when no fault is active.
 const OPERATOR_MAX: Duration = Duration::from_secs(60);
-/// Deadline for the next workflow to finish, while any is unfinished.
+/// While any workflow is unfinished, another one must finish within this time.
 const FLOW_MAX: Duration = Duration::from_secs(20);
 /// How often to evaluate wait conditions that are expensive to compute.
 const EVALUATE_EVERY: Duration = Duration::from_millis(100);
@@ -26,8 +26,8 @@ impl Run {
             if self.world.elapsed() >= OPERATOR_MAX {
                 return Err(self.timed_out("setup", "the layout is not ready".into()));
             }
-            // Turn off the `buggify` hooks if setup is slow: when they drop most responses, a
-            // request that spans several log entries rarely completes.
+            // Turn off the `buggify` hooks if setup is slow. Hooks may drop most responses, and
+            // then a request that spans several log entries rarely completes.
             if self.world.elapsed() >= OPERATOR_MAX / 2 {
                 has_paused_hooks |= self.points.enable_hooks(false);
             }

@@ -22,7 +22,8 @@ pub struct Context {
     pub(super) rng: Rc<RefCell<Rng>>,
     pub(super) name: Rc<str>,
     pub(super) crash_points: Rc<CrashPoints>,
-    /// After how long the program restarts, once it has crashed at a crash point.
+    /// Set when the program has crashed at a crash point: how long it stays down before it
+    /// restarts.
     pub(super) crash: Rc<Cell<Option<Duration>>>,
 }
 
@@ -62,8 +63,9 @@ impl Context {
     }
 
     /// Marks a place where the program may be killed, such as between a side effect and its
-    /// acknowledgement. If it is, this never returns, and the program restarts from the beginning
-    /// within a second. See [`Simulation::crash_percent`](crate::Simulation::crash_percent).
+    /// acknowledgement. If the program is killed, this never returns, and the program restarts from
+    /// the beginning within a second. See
+    /// [`Simulation::crash_percent`](crate::Simulation::crash_percent).
     pub async fn crash_point(&self, name: &str) {
         if self.crash.get().is_none() {
             let Some(downtime) = self.crash_points.draw_crash_downtime(name) else {

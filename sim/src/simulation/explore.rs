@@ -32,7 +32,8 @@ pub fn explore(
     Explorer::new(seeds).run(test)
 }
 
-/// Searches seeds for a failure, removes the faults that it does not need, and prints its history.
+/// Searches seeds for a failure. Then removes the faults that the failure does not need, and prints
+/// the failing run's history.
 #[derive(Clone, Debug)]
 pub struct Explorer {
     seeds: Range<u64>,
@@ -41,7 +42,7 @@ pub struct Explorer {
 }
 
 /// The child process that runs one seed. Its output goes to a file, because a full pipe would block
-/// it.
+/// the child.
 struct Running {
     seed: u64,
     child: Child,
@@ -67,8 +68,9 @@ impl Explorer {
         }
     }
 
-    /// Sets the wall-clock time after which a seed is killed and fails. That catches code that
-    /// blocks or loops without awaiting, which stops simulated time.
+    /// Sets the wall-clock time after which a seed is killed and fails. This catches code that
+    /// blocks or loops without awaiting. Such code stops simulated time, so no simulated timeout
+    /// would fire.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -253,8 +255,8 @@ fn run_one(
     test: impl FnOnce(u64) -> Result<(), Failure> + Send,
 ) -> io::Result<ExitCode> {
     let (outcome, faults) = on_a_fresh_thread(|| {
-        // Treat a panic in the test, such as a failed assertion, like any other failure. Its
-        // message has already been printed.
+        // Treat a panic in the test, such as a failed assertion, like any other failure. The
+        // panic's message has already been printed.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(seed)));
         let outcome = outcome.unwrap_or_else(|panic| {
             let text = panic

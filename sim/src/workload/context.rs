@@ -121,8 +121,8 @@ pub(crate) struct Cx {
 }
 
 impl Cx {
-    /// Returns this actor's context for another namespace or partition. The actor has another
-    /// identity there, because each one's history is checked separately.
+    /// Returns this actor's context for another namespace or partition. The actor gets a separate
+    /// identity there, because each namespace's or partition's history is checked separately.
     pub(crate) fn at(&self, site: Site) -> Self {
         let namespace = self
             .shared
@@ -153,8 +153,8 @@ impl Cx {
         }
     }
 
-    /// Returns this actor's context for a single partition or unpartitioned namespace, where a read
-    /// reflects one log index.
+    /// Returns this actor's context, narrowed to one partition if the namespace is partitioned. A
+    /// read then reflects a single log index.
     pub(crate) fn for_consistent_reads(&self) -> Self {
         self.at(self.shared.plan.single_partition_site(self.site))
     }
@@ -280,8 +280,8 @@ pub(crate) fn classify_error(error: &Error) -> Answer {
     }
 }
 
-/// Like `timeout`, but a pause of the client process counts as at most one second, because `work`
-/// cannot begin its next call while the process is paused.
+/// Like `timeout`, but counts a pause of the client process as at most one second. `work` cannot
+/// make progress while the process is paused, so that time must not count against it.
 async fn within_running_time<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let mut work = Box::pin(work);
     for _ in 0..limit.as_secs() {

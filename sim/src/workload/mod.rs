@@ -236,7 +236,8 @@ impl Workload {
     }
 }
 
-/// Upgrades the weak reference. That cannot fail, because only the host itself runs its work.
+/// Upgrades the weak reference to a client host. The upgrade cannot fail, because the caller is
+/// running on that host.
 fn upgrade_host(host: &Weak<ClientHost>) -> Rc<ClientHost> {
     host.upgrade().expect("a host outlives its work")
 }

@@ -90,8 +90,9 @@ impl Outbox {
         self.messages.len() - 1
     }
 
-    /// Records the response for the message at `place`. Ignores responses that arrive after the
-    /// session was reopened, since the message is then resolved or its index reused.
+    /// Records the response for the message at `place`. Ignores a response that arrives after the
+    /// session was reopened. By then, the message's outcome is known, or `place` refers to another
+    /// message.
     pub(crate) fn record_response(&mut self, place: usize, body: u64, fate: Fate) {
         if let Some((_, known)) = self
             .messages

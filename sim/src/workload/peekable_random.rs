@@ -35,7 +35,8 @@ impl PeekableRandom {
     }
 }
 
-/// The client reads two little-endian words and formats them one after the other.
+/// Reorders random bytes as the client does when it names a session. The client reads two
+/// little-endian words, and formats them one after the other.
 fn reverse_each_word(mut bytes: [u8; 16]) -> [u8; 16] {
     bytes[..8].reverse();
     bytes[8..].reverse();

@@ -9,7 +9,8 @@ use super::flows::Duty;
 use crate::plan::Layout;
 use crate::seed::Rng;
 
-/// The longest TTL of a producer session. No clock jump can expire it.
+/// The longest TTL of a producer session. It exceeds every clock jump, so such a session never
+/// expires during a run.
 pub(crate) const TTL_LONG_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 /// The most messages that fall due together.
@@ -77,8 +78,8 @@ pub(crate) struct ProducerPlan {
     pub(crate) queue: usize,
     /// The producer session's name; `None` lets the client choose a random one.
     pub(crate) session: Option<String>,
-    /// Whether another actor uses the same session name, so that neither can tell which messages
-    /// were stored.
+    /// Whether another actor uses the same session name. If so, neither actor can tell which of its
+    /// messages were stored.
     pub(crate) shared_session: bool,
     pub(crate) ttl_ms: u64,
     pub(crate) window: u32,
@@ -249,8 +250,8 @@ impl WorkloadPlan {
             role,
         };
         let mut actors: Vec<ActorPlan> = roles.into_iter().map(place).collect();
-        // These actors use their own random generators, forked after all others, so that they do
-        // not change a seed's other actors.
+        // These actors' random generators are forked last. Adding such an actor therefore does not
+        // change the actors that a seed already had.
         actors.extend(draw_recreate_actors(&mut rng.fork(), hosts.len() as u64));
         actors.extend(draw_bulk_actor(&mut rng.fork(), hosts.len()));
         actors.extend(draw_users_actor(&mut rng.fork(), hosts.len()));
@@ -324,7 +325,8 @@ fn draw_bulk_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     })
 }
 
-/// In some runs, draws an actor that creates users, after which every client must authenticate.
+/// In some runs, draws an actor that creates users. Once a user exists, every client must
+/// authenticate.
 fn draw_users_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let users = UsersPlan {
         every_ms: draw_range(rng, 30, 600),

@@ -14,7 +14,7 @@ use crate::plan::{Actor, Layout, Profile};
 use crate::seed::Rng;
 
 impl WorkloadPlan {
-    /// The workload of a seed, with the choices that a profile fixes.
+    /// Draws a seed's workload. Choices that `profile` fixes override the random ones.
     pub(crate) fn new(seed: u64, profile: &Profile) -> Self {
         let rng = &mut Rng::new(seed, "workload");
         let mut plan = if profile.plain {
@@ -33,14 +33,14 @@ impl WorkloadPlan {
             plan.add(vec![Role::Flows(Duty::Submit), Role::Flows(Duty::Serve)]);
         }
         if plan.layout.has_runs {
-            // Each of two client processes has a worker, so that workflow runs move between them.
+            // Give two client processes a worker each, so that workflow runs move between them.
             plan.add(vec![
                 Role::Flows(Duty::ServeRuns),
                 Role::Flows(Duty::SubmitRuns),
             ]);
         }
-        // Under a byte quota, no actor may forward messages: the reference model does not count
-        // stored bytes, so it cannot tell whether a forwarded copy fits.
+        // Under a byte quota, remove the actors that forward messages. The reference model does not
+        // count stored bytes, so it cannot tell whether a forwarded copy fits.
         if plan.layout.limits_bytes() {
             let forwards = |role: &Role| {
                 matches!(
@@ -206,7 +206,7 @@ impl WorkloadPlan {
             })],
             Actor::Copy => vec![Role::Copying(CopyingPlan { every_ms }); 2],
             Actor::Exchanges => vec![Role::Routing(every_ms); 3],
-            // `Layout::has_flows` adds these roles.
+            // Add nothing here. These clients are added when `Layout::has_flows` is set.
             Actor::Flows | Actor::Runs => Vec::new(),
         }
     }

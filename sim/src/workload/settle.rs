@@ -30,7 +30,7 @@ pub(crate) async fn settle(
     }
 }
 
-/// A settle that is sent in a batch, and whose result [`await_batched`] records.
+/// A settle that is sent as part of a batch. [`await_batched`] records its result.
 pub(crate) struct BatchedSettle {
     op: OpId,
     position: u64,
@@ -55,8 +55,9 @@ impl BatchedSettle {
     }
 }
 
-/// Waits for `batched`, which must be all of the consumer's batched settles since the last call.
-/// Returns `true` if each succeeded or was rejected, so that every lease's state is known.
+/// Waits for the results of `batched`. It must list all of the consumer's batched settles since the
+/// last call. Returns `true` if every settle either succeeded or was rejected, so that the state of
+/// every lease is known.
 pub(crate) async fn await_batched(
     cx: &Cx,
     consumer: &Consumer,

@@ -53,8 +53,8 @@ impl fmt::Display for Site {
 }
 
 impl WorkloadPlan {
-    /// The namespace and partition of the plan's `nth` queue. All its messages go to one partition,
-    /// because the history tracks them by position.
+    /// The namespace and partition of the plan's `nth` queue. The queue uses only one partition,
+    /// because the history identifies messages by position alone.
     pub(crate) fn site_of_queue(&self, nth: usize) -> Site {
         let namespaces = &self.layout.namespaces;
         let whole = Site::whole(namespaces[nth % namespaces.len()]);
@@ -89,8 +89,8 @@ impl WorkloadPlan {
         }
     }
 
-    /// Narrows a partitioned namespace to one partition, for reads that must reflect one log index
-    /// instead of a sum over partitions.
+    /// Narrows a partitioned namespace to one partition. Use it for reads that must reflect a
+    /// single log index, rather than a sum over partitions.
     pub(crate) fn single_partition_site(&self, site: Site) -> Site {
         if self.layout.partitions > 0 {
             site.at(site.partition.unwrap_or(0))

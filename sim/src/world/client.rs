@@ -19,7 +19,7 @@ use crate::seed::Rng;
 
 type Work = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The administrator, as whom clients authenticate by default once users exist.
+/// The administrator's user name. Once users exist, clients authenticate as this user by default.
 pub(crate) const ROOT: &str = "root";
 /// A user with restricted permissions.
 pub(crate) const GUEST: &str = "guest";
@@ -71,9 +71,9 @@ impl ClientHost {
         })
     }
 
-    /// Pauses or resumes the host's work. As for a node (see
-    /// [`Fault::Pause`](crate::plan::Fault::Pause)), time and the client library's timers keep
-    /// running, so the caller must also hold the host's network traffic.
+    /// Pauses or resumes the host's work. Time and the client library's timers keep running, as
+    /// they do for a node (see [`Fault::Pause`](crate::plan::Fault::Pause)). The caller must
+    /// therefore also hold the host's network traffic.
     pub(crate) fn pause(&self, paused: bool) {
         let by = self.paused.get();
         self.paused

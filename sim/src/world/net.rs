@@ -198,8 +198,8 @@ impl Net {
         let off = self.off[a] || self.off[b];
         let there = link.cut_forward > 0 || off;
         let back = link.cut_back > 0 || off;
-        // Both `hold` and `release` also end any random link failure that Turmoil has not repaired
-        // yet.
+        // Note a side effect in Turmoil: both `hold` and `release` also end any random link failure
+        // that is still active.
         if link.held > 0 {
             sim.hold(first, second);
         } else {
@@ -211,8 +211,8 @@ impl Net {
         if back {
             sim.partition_oneway(second, first);
         }
-        // Disable random loss while the link is cut or held, because Turmoil's repair of a random
-        // failure would undo that too.
+        // Disable random loss while the link is cut or held. When Turmoil repairs a random failure,
+        // it would also undo the cut or hold.
         let quiet = there || back || link.held > 0;
         let rate = link
             .losses

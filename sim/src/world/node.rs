@@ -51,7 +51,7 @@ pub(crate) struct NodeHost {
     lives: Cell<u32>,
     /// The format versions of the release that runs from the next start on.
     program: Cell<Versions>,
-    /// If set, the backup that the node restores when it creates a cluster at a later start.
+    /// A backup to restore the next time that this node creates a cluster.
     pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
     /// A shard to restore from a backup before the next start.
     pub(crate) shard_backup: RefCell<Option<(u32, Vec<Bytes>)>>,
@@ -312,8 +312,8 @@ impl NodeHost {
         if gate.is_dead() {
             return Some(medium.borrow().power_loss().unwrap_or(Loss::Torn));
         }
-        // After a storage failure, some pages look written but are not. Only a power loss reveals
-        // that, so cut the power half of the time.
+        // After a storage failure, some pages look written but are not durable. Only a power loss
+        // exposes those pages, so cut the power half of the time.
         let from_store_error = self.fatal.lock().is_some();
         let after_failure = || match from_store_error && self.rng.borrow_mut().percent(50) {
             true => Loss::Unsynced,
@@ -329,7 +329,8 @@ impl NodeHost {
             return false;
         }
         let medium = self.medium();
-        // Errors that follow a power failure are not the cause of the exit.
+        // Note whether the power was already off. Errors that follow a power failure do not count
+        // as the cause of the exit.
         let by_power = medium.borrow().power_loss().is_some();
         // This keeps the earlier crash image if the power was already off.
         medium.borrow_mut().lose_power(loss);
@@ -346,7 +347,8 @@ impl NodeHost {
             (None, Phase::Ended(ended)) => Some(ended.clone()),
             (None, _) => None,
         };
-        // Remove the simulation's directory from the message, since it differs between runs.
+        // Remove the simulation's directory from the error message, because the path differs
+        // between runs.
         let root = self.root().display().to_string();
         *phase = reason.map_or(Phase::Down, |Ended { cause, says }| {
             Phase::Ended(Ended {
@@ -405,7 +407,7 @@ impl NodeHost {
             .as_ref()
             .is_err_and(|ended| ended.cause == Cause::Removed)
         {
-            // Ignore a disk error here, because it shows up again at the next start.
+            // Ignore a disk error here. The same error shows up again at the node's next start.
             drop(pod::begin_anew(&config));
         }
         while ended

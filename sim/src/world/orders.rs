@@ -33,7 +33,7 @@ pub(super) async fn run_node_commands(
                         .await;
                 }
             }
-            // Ignore errors: a failed store reports that itself.
+            // Ignore errors here. The storage layer reports its own failures.
             Order::Flush => {
                 for shard in service.directory().replicas() {
                     drop(shard.state().flush().await);
@@ -44,7 +44,7 @@ pub(super) async fn run_node_commands(
                     drop(shard.state().snapshot().await);
                 }
             }
-            // Ignore the result: the checks see it in the membership.
+            // Ignore the result. The checks see the outcome in the Raft membership.
             Order::Remove(name) => {
                 if let Ok(context) = service.admit_node(String::new()) {
                     drop(service.remove_member(&context, name).await);

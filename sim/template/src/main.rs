@@ -16,7 +16,8 @@ use quorate_sim::{Context, Kind, Simulation, explore};
 quorate_sim::interpose!();
 
 const ORDERS: u64 = 10;
-/// Longer than the faults, so that no call fails because of them.
+/// The client's call timeout. It is longer than the fault period, so that no call fails because of
+/// a fault.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The charged orders. It stands in for the payment provider, and survives the cashier's crashes.

@@ -118,7 +118,8 @@ pub fn tests() -> Vec<Trial> {
     tests
 }
 
-/// Plants a bug only to make each run end early, with a report that names its layout.
+/// Checks that each deprecated drill name selects its layout. A bug is planted only to make each
+/// run fail early, because the failure report names the layout.
 fn deprecated_names_run_a_layout() {
     for (name, layout) in [
         ("shards", "layout=data-shards"),

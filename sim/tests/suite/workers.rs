@@ -1,5 +1,5 @@
-//! Tests that workers extend their message leases. Time is simulated, so a slow host cannot expire
-//! one.
+//! Tests that workers extend their message leases. Time is simulated, so a slow test machine cannot
+//! make a lease expire.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -131,8 +131,8 @@ async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
     }
 }
 
-/// Acknowledges a few messages in order. Returns `false` if it skipped one. The caller must then
-/// stop consuming, since the queue may be totally ordered.
+/// Acknowledges a few messages in order. Returns `false` if it skipped a message. The caller must
+/// then stop consuming, because the queue may be totally ordered.
 async fn consume_and_ack(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
     for _ in 0..rng.between(1, 4) {
         let Ok(delivery) = next(cx, name, consumer, WAIT).await else {

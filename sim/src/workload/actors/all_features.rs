@@ -24,8 +24,8 @@ use crate::workload::site::Site;
 const WAIT: Duration = Duration::from_millis(200);
 const SUBS: [&str; 3] = ["default", "one", "two"];
 const KEYS: [&str; 3] = ["", "red", "green"];
-/// The dead-letter queue for this actor's other queues. It also forwards its own dead letters to
-/// them.
+/// The dead-letter queue for this actor's other queues. Its own dead letters are forwarded back to
+/// those queues.
 const DEAD: &str = "model-dead";
 
 /// Whether a queue is one of this actor's.
@@ -216,8 +216,9 @@ fn bind_to_random_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     }
 }
 
-/// Raises a queue's partition count to that of its namespace. Repeating a raise to any lower count
-/// would take the right to use local KV keys away from the workflows' queues.
+/// Raises a queue's partition count to the namespace's count. A lower count is avoided, because
+/// repeating such a call would repartition the namespace's KV to match. The workflow queues could
+/// then no longer use local KV keys.
 async fn raise_partitions(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.management_call(
@@ -391,7 +392,8 @@ async fn consume_and_settle(cx: &Cx, rng: &mut Rng, queue: &str) {
         let some = rng.below(hand.len() as u64 + 1) as usize;
         let rest = hand.split_off(some);
         let partition = hand.first().and_then(Delivery::partition);
-        // Sometimes keep leases from several partitions, which gets the transaction rejected.
+        // Usually keep only one partition's leases. Occasionally keep leases from several
+        // partitions, so that the transaction is rejected.
         if partition.is_some() && rng.percent(90) {
             hand.retain(|delivery| delivery.partition() == partition);
         }

@@ -26,8 +26,8 @@ const DEAD: &str = "model-crowd-dead";
 const WAIT: Duration = Duration::from_millis(300);
 /// Just under 64 KiB, the limit for a header with its name and for a KV value.
 const LARGE_BYTES: usize = 60 << 10;
-/// The number of keys for large values. They are reused so that the state does not grow during a
-/// run.
+/// The number of KV keys for large values. The keys are reused, so that the state does not grow
+/// during a run.
 const LARGE_KEYS: u64 = 8;
 
 pub(super) async fn run(cx: Cx, plan: BulkPlan, mut rng: Rng) {
@@ -106,7 +106,8 @@ async fn create(cx: &Cx, settings: SubscriptionSettings) {
         .await;
 }
 
-/// Publishes with a random batch size, since a message costs more work alone than in a large batch.
+/// Publishes with a random batch size. Small batches matter, because a message costs more work
+/// alone than in a large batch.
 async fn publish(
     cx: &Cx,
     plan: &BulkPlan,

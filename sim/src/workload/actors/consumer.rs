@@ -15,7 +15,8 @@ use crate::workload::plan::{ConsumerPlan, QueuePlan};
 enum SessionEnd {
     /// Detaches or abandons the session, with the probability set in the consumer's plan.
     ByPlan,
-    /// Abandons the session, because the state of its leases is unknown or it has already ended.
+    /// Abandons the session. Used when the state of its leases is unknown, or the session has
+    /// already ended.
     AtOnce,
 }
 
@@ -100,7 +101,8 @@ async fn run_session(
     SessionEnd::ByPlan
 }
 
-/// Changes the credit. A credit of zero stops deliveries, so it is undone after a while.
+/// Changes the credit. A credit of zero stops deliveries, so this raises the credit again after a
+/// while.
 async fn change_credit(
     cx: &Cx,
     queue: &str,

@@ -10,7 +10,8 @@ use crate::workload::context::Cx;
 use crate::workload::operations::{simple, transact};
 use crate::workload::plan::CopyingPlan;
 
-/// The source queue. Its `model-` prefix makes the end of a run delete it instead of draining it.
+/// The source queue. At the end of a run, queues with the `model-` prefix are deleted instead of
+/// drained.
 pub(crate) const FROM: &str = "model-copied";
 pub(crate) const TO: &str = "model-copies";
 
@@ -55,8 +56,8 @@ async fn publish(cx: &Cx, rng: &mut Rng) {
     drop(transact::call(cx, transaction).await);
 }
 
-/// Copies the source queue to the target, usually rate-limited so that copies overlap. The copy may
-/// be stopped or dropped halfway.
+/// Copies the source queue to the target. The copy is usually rate-limited, so that concurrent
+/// copies overlap. It may be stopped or dropped halfway.
 async fn copy(cx: &Cx, rng: &mut Rng) {
     let mut copying = cx.client.copy(FROM, TO);
     if rng.percent(70) {

@@ -96,8 +96,8 @@ async fn drain_queue(cx: &Cx, queue: &str) {
     let _ = simple::detach(cx, queue, consumer).await; // the history records the result
 }
 
-/// Redrives only messages that a peek has shown, because the checks learn of parked messages from
-/// the history.
+/// Redrives parked messages, but only those that a peek has just shown. The checks know that a
+/// message was parked only if a recorded peek shows it.
 async fn redrive(cx: &Cx, queue: &str) {
     let parked = Peek {
         state: Some(MessageState::Parked),

@@ -2,8 +2,8 @@
 //! deduplicate them.
 //!
 //! The producer reopens the session after errors, after crashes and at random. The server then
-//! reports the last sequence number it stored, from which the producer decides which unconfirmed
-//! messages to resend.
+//! reports the last sequence number that it stored. The producer uses that number to decide which
+//! unconfirmed messages to resend.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,7 +17,8 @@ use crate::workload::operations::{create_queue, open_producer, publish, simple};
 use crate::workload::outbox::{Outbox, Reopened, SentMessage};
 use crate::workload::plan::{ProducerPlan, QueuePlan, TTL_LONG_MS};
 
-/// How many times to reopen the session to resolve unconfirmed messages once the workload stops.
+/// Once the workload stops, the producer reopens its session up to this many times to learn the
+/// outcome of its unconfirmed messages.
 const FINAL_ATTEMPTS: u32 = 10;
 
 /// Why the producer left a session.

@@ -203,8 +203,8 @@ async fn ack_and_publish_in_transaction(cx: &Cx, rng: &mut Rng, own: &mut Sessio
         .map(|(queue, delivery)| (*queue, delivery))
         .collect();
     let done = transact::call_with_acks_and_publishes(cx, rng, transaction, &held, &queues).await;
-    // After a rejection the leases are untouched and may be kept. Otherwise they are settled or
-    // expire.
+    // A rejected transaction leaves the leases untouched, so the actor may keep them. After any
+    // other outcome, the leases are either settled or left to expire.
     if matches!(done, Err(Answer::Refused(_))) && rng.percent(50) {
         own.hand.extend(hand);
     }

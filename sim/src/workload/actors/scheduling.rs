@@ -8,8 +8,8 @@ use crate::workload::context::Cx;
 use crate::workload::operations::simple;
 use crate::workload::plan::SchedulingPlan;
 
-/// The schedules' target queue. Its `model-` prefix makes the end of a run delete it instead of
-/// draining it.
+/// The schedules' target queue. At the end of a run, queues with the `model-` prefix are deleted
+/// instead of drained.
 const QUEUE: &str = "model-scheduled";
 const SCHEDULES_MAX: usize = 3;
 
@@ -17,12 +17,14 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
     let mut names: Vec<String> = Vec::new();
     while !cx.is_stopping() {
         match rng.below(10) {
-            // Create the queue late: schedules that fall due before it exists must wait for it.
+            // Create the queue only at a random later time. This tests that a schedule that falls
+            // due early waits for its queue.
             0 => drop(
                 cx.create_queue_across_partitions(QUEUE, u32::MAX, QueueSettings::default().into())
                     .await,
             ),
-            // Never reuse a name: the new schedule's first due time could equal the old one's last.
+            // Never reuse a schedule's name. The new schedule's first due time could equal the old
+            // schedule's last, and would look like a duplicate.
             1..=3 if names.len() < SCHEDULES_MAX => {
                 names.push(format!("s{}", cx.shared.next_body()));
                 drop(simple::put_schedule(&cx, &names[names.len() - 1], QUEUE, "new").await);

@@ -14,7 +14,8 @@ use crate::workload::operations::{simple, update_user};
 use crate::workload::plan::UsersPlan;
 use crate::world::{GUEST, ROOT};
 
-/// This actor's queue. Its `model-` prefix makes the end of a run delete it instead of draining it.
+/// This actor's queue. At the end of a run, queues with the `model-` prefix are deleted instead of
+/// drained.
 const QUEUE: &str = "model-guest";
 const TAPPED: &str = "model-tapped";
 const COPIES: &str = "model-tap-copies";

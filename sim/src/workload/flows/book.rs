@@ -134,11 +134,11 @@ pub(crate) struct Pages {
     /// The ledger queue's partitions whose consumers are stalled, by the number of the fault that
     /// stalls each.
     pub(crate) stalled: BTreeMap<usize, u32>,
-    /// When the ledger queue was last created. Earlier messages may have been deleted with its
-    /// predecessor.
+    /// When the ledger queue was last created. Messages sent before then may have been deleted with
+    /// the previous queue.
     pub(crate) ledger_since: Duration,
-    /// The queues' partition count, if each fan-in or event must stay within one partition because
-    /// the cluster's format version may be too old.
+    /// The queues' partition count, if each fan-in and event must stay within one partition. That
+    /// is the case when the cluster's format version may be too old to relay them.
     pub(crate) local_joins: Option<u32>,
     /// The partitions that are losing data.
     losing: BTreeSet<u32>,
@@ -177,7 +177,8 @@ impl Pages {
         self.items.len() - 1
     }
 
-    /// The name of a work item's fan-in or event, which is also the key of its messages.
+    /// The name of a work item's fan-in or event. The item's messages use the same name as their
+    /// key.
     pub(super) fn name(&self, item: usize) -> String {
         let is_usable = |name: &String| {
             self.local_joins
@@ -403,8 +404,8 @@ impl Pages {
             .collect()
     }
 
-    /// The work items of `period` that use the ledger queue, avoid the `impaired` partitions and
-    /// were not refused.
+    /// The work items that must make progress: those that began in `period`, use the ledger queue,
+    /// avoid the `impaired` partitions and were not refused.
     fn healthy_items(&self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<usize> {
         let is_healthy = |item: &Item| {
             period.contains(&item.began)

@@ -91,8 +91,8 @@ fn subscription_settings(order: DeliveryOrder) -> SubscriptionSettings {
     }
 }
 
-/// Creates all workflow queues except the ledger queue. Order matters: only queues with the same
-/// partition count as the first may use local KV keys.
+/// Creates all workflow queues except the ledger queue. The order matters. Only queues with the
+/// same partition count as the first one created may use local KV keys.
 pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
     let queues = client.queues();
     for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {

@@ -13,7 +13,8 @@ use crate::workload::runs;
 
 /// The workers' request timeout, which is the client library's default.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Handlers per worker. There are few, so that handlers that block needlessly starve the others.
+/// Handlers per worker. The number is low, so that a handler that blocks needlessly starves the
+/// others and gets noticed.
 const HANDLERS: usize = 3;
 const FREED_ONE_IN: usize = 4;
 const SHORT_WAIT: Duration = Duration::from_millis(500);
@@ -133,8 +134,8 @@ impl Sink<'_> {
         self.queue != LEDGER || partition < pages.ledger_partitions && !is_stalled
     }
 
-    /// For some finished work items, deletes the fan-in or event through an arbitrary partition, so
-    /// that its name can be reused. The log replay checks the results.
+    /// For some finished work items, deletes the fan-in or event, so that its name can be reused.
+    /// The deletion is sent to an arbitrary partition. The log replay checks the results.
     async fn delete_finished_join(&self, item: usize) {
         if self.queue != RESULTS || !item.is_multiple_of(FREED_ONE_IN) {
             return;

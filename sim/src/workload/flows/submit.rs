@@ -129,7 +129,8 @@ impl Submitter {
         self.book.open().record_submit_result(item, &result);
     }
 
-    /// Starts a wait for an event, and signals it before the wait, during it or after its timeout.
+    /// Starts a wait for an event, and signals the event. The signal comes before the wait, during
+    /// the wait, or after the wait's timeout.
     async fn submit_event_wait(&self, rng: &mut Rng) {
         let item = self.book.open().begin(
             Kind::Wait {

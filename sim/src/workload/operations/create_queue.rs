@@ -47,8 +47,8 @@ pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
         },
         lease: given(queue.lease_ms),
         backoff: given(queue.backoff_ms.0).zip(given(queue.backoff_ms.1)),
-        // Keep queues with order `key` from parking messages: they may be deleted before a peek can
-        // show the checks what was parked.
+        // Keep key-ordered queues from parking messages. Such a queue may be deleted before a peek
+        // shows the checks which messages were parked.
         max_deaths: if is_keyed(&queue.name) {
             Some(DEATHS_MAX)
         } else {

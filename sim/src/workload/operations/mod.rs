@@ -33,5 +33,5 @@ use quorate_client::Raw;
 
 /// A consumer of this workload.
 pub(crate) type Consumer = quorate_client::Consumer<Bytes, Raw>;
-/// A delivery to such a consumer.
+/// A message delivered to one of the workload's consumers.
 pub(crate) type Delivery = quorate_client::Delivery<Bytes>;

@@ -1,6 +1,6 @@
 //! Opens a producer session, which the server uses to deduplicate publishes. The call is recorded
-//! with the session's name, so that the checks can find its Raft log entry. The client draws that
-//! name from a seeded generator, so the workload knows it before the call.
+//! with the session's name, so that the checks can find its Raft log entry. The client draws the
+//! name from a seeded generator, so the workload can predict it.
 
 use std::time::Duration;
 

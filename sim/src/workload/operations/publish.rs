@@ -42,8 +42,8 @@ pub(crate) async fn call(
     let pending = match cx.with_hang_timeout(open.producer.send(message)).await {
         Ok(pending) => pending,
         Err(answer) => {
-            // The producer had already failed, so this message was never sent. A rejection refers
-            // to that earlier failure.
+            // The producer had already failed, so this message was never sent. Record a rejection
+            // as `NotDone`, because the rejection concerns that earlier failure.
             let answer = match answer {
                 Answer::Refused(reason) => Answer::NotDone(reason),
                 other => other,

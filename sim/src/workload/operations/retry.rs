@@ -17,7 +17,7 @@ pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
     rng.percent(50).then(|| rng.magnitude(1, 5000))
 }
 
-/// Reports the failure and waits for the response.
+/// Settles the delivery as failed, so that it is redelivered, and waits for the response.
 pub(crate) async fn call(
     cx: &Cx,
     queue: &str,

@@ -43,7 +43,8 @@ pub(crate) async fn can(cx: &Cx, user: &str, queue: &str) -> Result<(), Answer> 
     cx.management_call(queue, "can", work).await
 }
 
-/// Ends a producer session. The checks match it to the session last opened under its name.
+/// Ends a producer session. The checks match this call to the latest session that was opened under
+/// the same name.
 pub(crate) async fn close_producer(cx: &Cx, open: Open) -> Result<(), Answer> {
     let session = open.producer.session().to_owned();
     cx.call(
@@ -102,7 +103,8 @@ pub(crate) async fn delete_namespace(cx: &Cx, name: &str) -> Result<(), Answer> 
         .await
 }
 
-/// Deletes a queue. The checks match it by name to an entry between its invocation and its return.
+/// Deletes a queue. The checks match this call, by queue name, to a log entry applied while the
+/// call ran.
 pub(crate) async fn delete_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.call(
@@ -203,8 +205,8 @@ pub(crate) async fn list_producers(cx: &Cx) -> Result<(), Answer> {
         .await
 }
 
-/// Lists the queues. The response has no log index, so it may match any state between invocation
-/// and return.
+/// Lists the queues. The response has no log index, so the checks accept any list that was current
+/// while the call ran.
 pub(crate) async fn list_queues(cx: &Cx) -> Result<Vec<QueueInfo>, Answer> {
     let cx = cx.for_consistent_reads();
     let queues = cx.client.queues();
@@ -289,7 +291,8 @@ pub(crate) async fn put_schedule(
     .await
 }
 
-/// Requests the next release's format version, which is rejected until all nodes run that release.
+/// Requests the next release's format version. The cluster rejects the request until all nodes run
+/// that release.
 pub(crate) async fn raise_version(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.raise_version(Some(NEXT.writes));
@@ -298,8 +301,8 @@ pub(crate) async fn raise_version(cx: &Cx) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Removes a nonexistent member, which must be rejected. Only faults remove real members, because
-/// they also bring them back.
+/// Tries to remove a nonexistent member. The cluster must reject that. Real members are removed
+/// only by faults, because a fault also brings the member back.
 pub(crate) async fn remove_member(cx: &Cx, name: &str) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.remove(name);

@@ -11,7 +11,8 @@ use crate::seed::Rng;
 use crate::workload::body;
 use crate::workload::context::Cx;
 
-/// The marker key expires, so that the state does not grow during a run.
+/// The TTL of the unique key that each transaction writes. The keys expire so that the state does
+/// not grow during a run.
 const KEY_TTL: Duration = Duration::from_secs(3);
 /// The range of message body lengths, in bytes.
 const BYTES: (u64, u64) = (16, 100);

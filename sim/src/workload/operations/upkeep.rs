@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
-/// Without this timeout, the client would wait as long as a disk hangs. The operation continues
-/// after the timeout.
+/// How long to wait for a scrub or compaction. Without a timeout, the client would wait for as long
+/// as a disk hangs. The operation itself continues after the timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Scrubs the member if `scrubs` is set, and otherwise compacts it.

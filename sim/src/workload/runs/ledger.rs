@@ -60,8 +60,8 @@ struct Record {
 pub(crate) struct Ledger {
     runs: Vec<Record>,
     violations: Vec<Violation>,
-    /// How often an operator has accepted data loss. Later workflow runs get new ordering keys,
-    /// because a damaged run may block its key.
+    /// How often an operator has accepted data loss. After each loss, workflow runs get new
+    /// ordering keys, because a damaged run may block its old key.
     losses: u32,
     is_losing: bool,
     /// Whether quotas apply. If so, a step's transaction may be refused after its function has run.
@@ -187,8 +187,8 @@ impl Ledger {
 
     fn check_order(&mut self, run: usize) {
         let own = &self.runs[run];
-        // A run must wait for the unfinished earlier runs of its key. Cancelled runs are exempt:
-        // one can end while a worker that has lost its lease is only beginning it.
+        // A workflow run must wait for the unfinished earlier runs of its key. Cancelled runs are
+        // exempt. Such a run can end just as a worker with an expired lease begins to execute it.
         let blocks = |(number, other): (usize, &Record)| {
             let is_ahead =
                 other.identity.is_some() || other.confirmed_at.is_some_and(|at| at <= own.began);
@@ -268,8 +268,8 @@ impl Ledger {
     pub(super) fn record_delivery(&mut self, note: Note, place: (u32, u64)) {
         let (Note::Effect { run, .. } | Note::Call { run, .. } | Note::Signal { run, .. }) = note;
         let record = &mut self.runs[run];
-        // Signals may appear twice: a relayed duplicate that arrives after the run's end is
-        // reported as unread.
+        // A signal may legitimately appear twice. If a relayed duplicate arrives after the workflow
+        // run has ended, it is reported as an unread signal.
         let is_signal = matches!(note, Note::Signal { .. });
         if *record.mail.entry(note).or_insert(place) != place && !is_signal {
             self.record_violation("run-effects", run, format!("has published {note:?} twice"));
@@ -305,7 +305,8 @@ impl Ledger {
             return;
         }
         self.runs[run].is_finished = true;
-        // A cancelled parent cancels its child, even one whose code has just returned.
+        // Cancelling a parent run also cancels its child run, even if the child's code has just
+        // returned.
         if let Some(parent) = self.runs[run].parent {
             self.runs[run].is_cancel_sent |= self.runs[parent].is_cancel_sent;
         }
@@ -365,8 +366,8 @@ impl Ledger {
         Some(self.violation(check, run, what))
     }
 
-    /// Exempts all workflow runs from the checks until [`Ledger::end_data_loss`], because each may
-    /// use any partition.
+    /// Exempts all workflow runs from the checks until [`Ledger::end_data_loss`], because any run
+    /// may depend on a partition that loses data.
     pub(crate) fn begin_data_loss(&mut self) {
         self.runs
             .iter_mut()

@@ -31,8 +31,8 @@ pub(super) enum Action {
     Call {
         fails: bool,
     },
-    /// A step that a queue's worker executes. It loses a race against a sleep, and may outlast its
-    /// workflow run.
+    /// A slow step that a queue's worker executes. The workflow races it against a shorter sleep,
+    /// so the step may outlast its workflow run.
     SlowCall,
     Child(Box<Script>),
     Sleep {
@@ -45,8 +45,8 @@ pub(super) enum Action {
     Race {
         sleep_ms: u64,
     },
-    /// Waits for an event, then races a sleep that is due at that event's timestamp against the
-    /// next event, which may have the same timestamp.
+    /// Tests a tie in a race. Waits for an event, then races the next event against a sleep that
+    /// ends at the first event's timestamp. Both events may have that same timestamp.
     Tie,
 }
 
@@ -141,8 +141,8 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// The workflow's code. It tells the ledger what it sees, which must be the same in each
-    /// replay.
+    /// The workflow's code. It reports every result that it sees to the `Ledger`, which checks that
+    /// each replay sees the same results.
     pub(super) async fn execute(self, run: Run, script: Script) -> Result<usize, RunError> {
         let number = script.run;
         self.book.open().runs.record_execution(number, run.uuid());
@@ -237,7 +237,8 @@ impl Context {
                 let until = run.sleep_until(run.now());
                 let slept = until.map(|slept| slept.map(|()| "slept".to_owned()));
                 let winner = run.any([slept.boxed(), event(None).boxed()]).await?;
-                // This sleep forces a replay, which must pick the same winner.
+                // This sleep forces a replay of the workflow. The replay must pick the same winner
+                // of the race.
                 sleep(300).await.map(|_| winner)
             }
             Action::Race { sleep_ms } => {

@@ -81,8 +81,9 @@ impl Submitter {
         }
     }
 
-    /// Sends a signal directly, or in a transaction that may have to relay it. Half of the calls
-    /// lack the run's key, and so search the partitions.
+    /// Sends a signal to a workflow run, either directly or in a transaction. A transaction may
+    /// have to relay the signal. Half of the calls omit the run's key, so the run must be looked up
+    /// in every partition.
     async fn signal(&self, run: usize, nth: usize, mut rng: Rng) {
         let within_ms = *rng.pick(&[1, FOLLOW_UP_MS]);
         sleep(Duration::from_millis(rng.below(within_ms))).await;
