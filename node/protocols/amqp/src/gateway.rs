@@ -23,8 +23,8 @@ pub struct Config {
     pub connections_max: usize,
     /// Default arguments for queues and exchanges, besides the replicated ones.
     pub policies: Arc<Policies>,
-    /// The node's name. A restarted gateway releases the exclusive queues of its predecessor with
-    /// this name.
+    /// The node's name. After a restart, the gateway deletes the exclusive queues that an earlier
+    /// process created under this name.
     pub node: String,
     /// The node's memory budgets.
     pub budgets: SessionBudgets,
@@ -48,7 +48,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// `builder` says how to reach the cluster. The gateway adds each connection's credentials.
+    /// Creates a gateway. `builder` says how to reach the cluster, and the gateway adds each
+    /// connection's credentials.
     pub fn new(
         config: Config,
         random: Arc<dyn Random>,

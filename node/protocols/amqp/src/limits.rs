@@ -19,7 +19,8 @@ pub const FRAME_BYTES_MIN: u32 = 4096;
 pub const TABLE_DEPTH_MAX: usize = amq_protocol::types::MAX_FIELD_NESTING;
 /// The proposed heartbeat interval, in seconds.
 pub const HEARTBEAT_SECONDS: u16 = 60;
-/// Per-connection byte limit for partly received messages, and separately for open transactions.
+/// Per-connection byte limit for partly received messages. Open transactions have a separate limit
+/// of the same size.
 pub const BUFFERED_BYTES_MAX: usize = 32 << 20;
 /// The number of messages prefetched for a `no-ack` consumer.
 pub const NO_ACK_PREFETCH: u32 = 1024;

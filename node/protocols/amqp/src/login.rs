@@ -22,8 +22,8 @@ pub(crate) fn parse_credentials(mechanism: &str, response: &[u8]) -> Option<Cred
             })
         }
         "AMQPLAIN" => {
-            // The response is a table without its length prefix, although some clients include
-            // it.
+            // The `AMQPLAIN` response is a field table without the length prefix, although some
+            // clients include the prefix.
             let fields = table::parse(&[&(response.len() as u32).to_be_bytes(), response].concat())
                 .or_else(|| table::parse(response))?;
             let field = |name| text(&table::scalar(fields.inner().get(name)?)?);
@@ -75,9 +75,9 @@ impl Logins {
         credentials.add_to((self.builder)().timeout(CLUSTER_TIMEOUT))
     }
 
-    /// Returns the client that commits for all connections with these credentials. They share its
-    /// session, so a new connection costs no log entry, and its first message cannot be overtaken
-    /// while a session opens.
+    /// Returns the client that commits publishes for all connections with these credentials. The
+    /// connections share one producer session, so a new connection costs no log entry. Nor can its
+    /// first message be overtaken while waiting for a session to open.
     pub(crate) fn publisher(&self, credentials: &Credentials, namespace: &str) -> Result<Client> {
         let mut all = self.publishers.lock();
         let at = all

@@ -24,7 +24,7 @@ impl Admission {
     }
 
     /// Serves a connection in a task of its own, or refuses it at once. `refusal` encodes the
-    /// reason, given the client's first 16 bytes or at least 8 of them.
+    /// refusal from the reason and the first 8 to 16 bytes that the client sent.
     pub fn admit<F: Future<Output = ()> + Send + 'static>(
         &self,
         mut io: BoxedIo,

@@ -13,7 +13,8 @@ pub const INBOX_BYTES: u32 = 8 << 20;
 pub const REQUEST_OVERHEAD_BYTES: usize = 512;
 /// Publishes up to this size are small, and do not wait behind large ones.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// While others wait for memory, a client may read nothing for this long.
+/// A client that reads nothing for this long is disconnected if other consumers are waiting for
+/// memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Deliveries pause while this many bytes are buffered for a client.
 pub const OUTBOX_BYTES: u64 = 512 << 10;

@@ -73,8 +73,8 @@ impl Memory {
         }
     }
 
-    /// Whether this namespace's delivery budget is so low that even connections that keep up must
-    /// wait.
+    /// Whether the namespace's delivery budget is so low that even consumers with a small backlog
+    /// must wait.
     fn are_consumers_waiting(&self) -> bool {
         !self.deliveries.fits(KEEPS_UP_BYTES)
     }

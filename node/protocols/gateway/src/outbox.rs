@@ -89,7 +89,8 @@ impl Outbox {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Waits until a write to the socket has failed. The failure may be noticed with a delay.
+    /// Waits until a write to the socket has failed. This polls, so it may return up to
+    /// `CLOSE_TIMEOUT` late.
     pub async fn wait_until_failed(&self) {
         loop {
             tokio::time::sleep(CLOSE_TIMEOUT).await;
@@ -106,8 +107,8 @@ impl Outbox {
         self.wake.notify_one();
     }
 
-    /// Writes what is added until the outbox is closed. After each `idle` without output, it writes
-    /// `heartbeat` and frees a buffer.
+    /// Writes added bytes to the socket until the outbox is closed. Whenever `idle` passes without
+    /// output, writes `heartbeat` and frees a buffer.
     ///
     /// # Errors
     /// The socket has failed.

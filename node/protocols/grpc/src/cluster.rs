@@ -493,8 +493,8 @@ fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v
         .collect()
 }
 
-/// Whether every voter of a recovered shard has responded. The catalogue still lists the nodes lost
-/// in the recovery, but they do not vote.
+/// Whether every voter of a shard that underwent recovery has responded. The catalogue cannot tell,
+/// because it still lists the lost nodes, which no longer vote.
 fn has_all_recovered_voters(all: &[NodeStatus], shard: u32) -> bool {
     let replicas = || {
         all.iter()

@@ -21,7 +21,8 @@ use super::status::Failure;
 /// A stream without a request for this long is ended.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Answers the requests in order, until they end, the credentials are rejected, or the node stops.
+/// Answers a commit stream's requests in order. Stops when the client ends the stream, its
+/// credentials are rejected, or the node stops.
 pub(super) fn commit_responses(
     api: Api,
     caller: Caller,

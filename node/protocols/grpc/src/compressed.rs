@@ -20,13 +20,14 @@ struct Decompressor {
     requests: Requests<PublishRequest>,
     memory: Share,
     threads: Share,
-    /// Memory permits for the last decompressed batch. They are held until the next is read, by
-    /// which time admission control has charged the batch.
+    /// Memory permits for the last decompressed batch. They are held until the next batch is read.
+    /// By then, admission control has charged the previous batch to its own budget.
     held: Vec<Permit>,
 }
 
-/// Whether the owner has enough memory left for a new stream to send compressed batches. Batches
-/// that wait for a rate limit can hold that memory for long; uncompressed ones do not need it.
+/// Whether `owner` has enough read-ahead memory left for a new stream to send compressed batches. A
+/// compressed batch holds that memory for as long as it waits for a rate limit. Uncompressed
+/// batches need none.
 pub(super) fn has_decompression_memory(budgets: &RequestBudgets, owner: &str) -> bool {
     (budgets.read_ahead.share(owner)).fits(4 * compressed::PLAIN_BYTES_MAX)
 }
@@ -64,7 +65,8 @@ impl Decompressor {
         {
             let permit = self.memory.try_acquire(compressed::plain_bytes(bytes)?);
             self.held.push(permit.ok_or_else(overloaded)?);
-            // Limit the owner's concurrent decompressions, since even a few bytes can take long.
+            // Limit the owner's concurrent decompressions, since even a tiny batch can be slow to
+            // decompress.
             let _thread = self.threads.acquire(1).await;
             let batch = compressed::decompress(bytes)?;
             let list_bytes = batch.messages.capacity() * size_of::<Bytes>();

@@ -150,8 +150,8 @@ pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
         }
     };
     if runs.iter().any(|run| run.first_position == 0) {
-        // Clients count up from a run's first position, so each relayed message (position 0) needs
-        // its own run.
+        // A message that is relayed to another partition has position 0. Clients count up from
+        // `first_position`, so each such message needs a `PositionRun` of its own.
         let relayed = |run: &PositionRun| run.first_position == 0;
         let mut all = Vec::new();
         for run in runs {

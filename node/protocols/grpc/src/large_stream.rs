@@ -1,6 +1,6 @@
 //! Encodes response streams whose messages may be large. tonic's encoder keeps its buffer for the
-//! life of a stream, so every idle consumer would hold as much memory as the largest message that
-//! it ever got.
+//! life of a stream. With that encoder, every idle consumer would hold as much memory as its
+//! largest message.
 
 use std::pin::Pin;
 use std::sync::Arc;

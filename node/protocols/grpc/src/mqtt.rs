@@ -153,8 +153,8 @@ fn session_lost_event() -> v1::MqttSessionEvent {
     }
 }
 
-/// The event stream of an opened MQTT session. It stays open after another connection takes over
-/// the session, because that connection waits for the client to close it.
+/// The event stream of an opened MQTT session. After another connection takes over the session, the
+/// stream stays open. The new connection waits until the old one closes the stream.
 fn session_events(opened: Opened) -> Events {
     let subscriptions = opened.subscriptions.into_iter();
     let subscriptions = subscriptions.map(|it| v1::MqttSubscription {

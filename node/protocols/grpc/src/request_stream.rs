@@ -100,8 +100,8 @@ impl Reader {
         Ok(Some(message.into()))
     }
 
-    /// Reads the next `missing` bytes into `into`. It copies them, because a slice of a frame would
-    /// keep the connection's whole read buffer alive.
+    /// Reads the next `missing` bytes into `into`. The bytes are copied, because a slice of a frame
+    /// would keep the connection's whole read buffer alive.
     async fn read(&mut self, mut missing: usize, mut into: impl BufMut) -> Result<(), Status> {
         while missing > 0 {
             if !self.has_more().await? {

@@ -123,8 +123,8 @@ impl From<Failure> for Status {
     }
 }
 
-/// Adds a reason code to an error that was raised before the handler ran, because the request was
-/// too large or could not be decoded.
+/// Adds a reason code to the error for a request that was too large or could not be decoded. Such
+/// errors are raised before the handler runs.
 pub fn with_reason(answer: http::Response<Body>) -> http::Response<Body> {
     let refused = Status::from_header_map(answer.headers())
         .filter(|status| status.details().is_empty() && status.code() != Code::Unimplemented);
@@ -465,8 +465,8 @@ mod tests {
         ]
     }
 
-    /// The cells after the first, in the table rows for a reason:
-    /// `| reason | status | details | …`.
+    /// Finds a reason's rows in the Markdown tables of `page`, and returns their cells except the
+    /// first.
     fn row<'a>(page: &'a str, reason: &str) -> Vec<&'a str> {
         let begin = format!("| `{reason}` | ");
         let rows = page.lines().filter(|line| line.starts_with(&begin));

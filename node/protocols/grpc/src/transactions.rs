@@ -104,7 +104,7 @@ fn counts(request: &v1::TransactRequest) -> Counts {
 }
 
 fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failure> {
-    // Drop the trailing `Joins` requirement, which exists only to make older servers reject the
+    // Drop the trailing `Joins` requirement. Clients add it only so that older servers reject the
     // request.
     request
         .require

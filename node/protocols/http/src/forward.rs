@@ -1,5 +1,6 @@
-//! Sends a `Question` (a request for one partition's leader) to another node as an HTTP request
-//! with the caller's credentials. That node authenticates and authorizes it like any other request.
+//! Sends a `Question` (a request for one partition's leader) to another node over HTTP, with the
+//! caller's credentials. The receiving node authenticates and authorizes the request like any
+//! other.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -27,7 +28,7 @@ const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 pub type Answer<T> = Result<T, ForwardError<Problem>>;
 
-/// The parts of a request that are needed to repeat it.
+/// The parts of the caller's request that are needed to send it on to another node.
 #[derive(Clone)]
 pub struct OriginalRequest {
     pub method: Method,
@@ -45,7 +46,8 @@ impl OriginalRequest {
             }
         }
         // Clear `is_forwarded`, so that the per-partition requests derived from a forwarded request
-        // can be forwarded too. That cannot loop: each names its partition, and so never fans out.
+        // can be forwarded too. Forwarding cannot loop, because a request that names its partition
+        // never fans out again.
         let connection = parts.extensions.get().cloned().map(|it| Connection {
             is_forwarded: false,
             ..it
@@ -189,8 +191,8 @@ pub fn content_length(response: &Response) -> Option<usize> {
     value.to_str().ok()?.parse().ok()
 }
 
-/// Buffers a short response, so that the client gets an error instead of a truncated body if the
-/// leader dies.
+/// Buffers a short response from the leader. If the leader dies midway, the client then gets an
+/// error instead of a truncated body.
 pub async fn buffer_if_short(response: Response) -> Result<Response> {
     if content_length(&response).is_none_or(|length| length > SHORT_BYTES_MAX) {
         return Ok(response);

@@ -1,5 +1,6 @@
-//! Generates `openapi.json` from the handlers, and adds what all routes share. Only tests compile
-//! this and the `utoipa` attributes, which would be a third of the crate's code.
+//! Generates `openapi.json` from the handlers, and adds what all routes share. This module and the
+//! `utoipa` attributes are compiled only for tests, since they would be a third of the crate's
+//! code.
 
 use serde_json::{Value, json};
 use utoipa::OpenApi;
@@ -64,7 +65,8 @@ const ERRORS: [(&str, &str); 14] = [
 fn render_document() -> String {
     let mut document = build_document();
     if let Some(paths) = document["paths"].as_object_mut() {
-        // OpenAPI has no syntax for a parameter that spans segments.
+        // Remove axum's `*` from the paths. OpenAPI has no syntax for a parameter that spans
+        // segments.
         *paths = std::mem::take(paths)
             .into_iter()
             .map(|(path, item)| (path.replace('*', ""), item))
@@ -106,7 +108,8 @@ fn build_document() -> Value {
         for (method, operation) in item.as_object_mut().into_iter().flatten() {
             add_parameters(path, operation);
             add_errors(path, method, operation);
-            // utoipa describes an optional body as one that may be `null`.
+            // utoipa describes an optional body as one of its schema or `null`. Keep only the
+            // schema.
             if let Some(schema) =
                 operation.pointer_mut("/requestBody/content/application~1json/schema")
                 && let Some(object) = schema.pointer("/oneOf/0").cloned()
@@ -172,7 +175,8 @@ mod released;
 mod tests {
     use super::*;
 
-    /// The router and the console's types are built from the checked-in file.
+    /// The checked-in `openapi.json` must be current, because the router and the console's types
+    /// are built from it.
     #[test]
     fn checked_in_openapi_spec_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");

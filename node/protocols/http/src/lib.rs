@@ -45,7 +45,8 @@ pub fn routes(port: Port) -> Router {
             .action("use a method from the response's Allow header")
     };
     let not_found = async |headers: axum::http::HeaderMap| {
-        // A gRPC client at the wrong port would treat a body as a corrupt message, and retry.
+        // Send a gRPC client at the wrong port a 404 without a body. The client would treat a body
+        // as a corrupt message, and retry.
         if headers
             .get("content-type")
             .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))

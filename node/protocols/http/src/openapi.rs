@@ -19,7 +19,8 @@ fn documented_operations() -> impl Iterator<Item = (String, &'static String, &'s
         LazyLock::new(|| serde_json::from_str(DOCUMENT).expect("it is JSON"));
     let members = |object: &'static Value| object.as_object().into_iter().flatten();
     members(&PARSED["paths"]).flat_map(move |(path, item)| {
-        // A key, an id or an event's name may contain slashes, for which OpenAPI has no syntax.
+        // A key, an id or an event's name may contain slashes. OpenAPI has no syntax for that, so
+        // add axum's wildcard here.
         let path = path
             .replace("/kv/{key}", "/kv/{*key}")
             .replace("/ids/{id}", "/ids/{*id}")

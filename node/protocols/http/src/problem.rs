@@ -56,7 +56,8 @@ impl<D: Describe> From<D> for Problem {
 
 impl Problem {
     fn of(mut description: Description) -> Self {
-        // The shared hints refer to sessions and flags that HTTP callers do not have.
+        // Replace the default hints where they mention sessions or flags, since HTTP callers have
+        // neither.
         description.action = match description.reason {
             Reason::Unauthenticated => {
                 "send `Authorization: Bearer TOKEN`, or a user and password (Basic)"
@@ -101,7 +102,8 @@ impl Problem {
             detail: message,
             reason: reason.name().into(),
             action: action.into(),
-            // HTTP has no session to deduplicate a retry of a request that is already committed.
+            // An `InTransit` request is already committed. HTTP has no session to deduplicate a
+            // retry, so do not advise one.
             retry: reason.retry() && reason != Reason::InTransit,
             details: details
                 .into_iter()
@@ -244,7 +246,7 @@ impl IntoResponse for Problem {
                 .insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if reason == Reason::Unauthenticated {
-            // Not `Basic`, which makes browsers show their own login dialog.
+            // Do not offer `Basic`, because browsers would show their own login dialog.
             response
                 .headers_mut()
                 .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

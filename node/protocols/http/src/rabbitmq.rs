@@ -41,8 +41,8 @@ pub fn routes() -> Router<Node> {
         .route("/api/queues/{vhost}/{name}", get(show_queue))
 }
 
-/// The query parameters of a queue listing. Others, such as `columns`, are ignored. They only make
-/// RabbitMQ's responses smaller.
+/// The query parameters of a queue listing. Other parameters, such as `columns`, are ignored, since
+/// in RabbitMQ they only make the response smaller.
 #[derive(Deserialize)]
 struct Listing {
     page: Option<usize>,
@@ -66,8 +66,8 @@ async fn vhost_context(caller: &Caller, vhost: &str) -> Result<Context> {
         .await?)
 }
 
-/// Calls `each` for the visible queues of one virtual host, or of all. Returns false without
-/// calling it if the virtual hosts span several shards.
+/// Calls `each` for the visible queues of one virtual host, or of all. If the virtual hosts span
+/// several shards, returns false and never calls `each`.
 async fn walk_vhosts(
     caller: &Caller,
     vhost: Option<&str>,
@@ -105,7 +105,7 @@ async fn walk_vhosts(
     Ok(true)
 }
 
-/// Calls `each` for the queues of the context's virtual host, until it returns false.
+/// Calls `each` for the queues of the context's virtual host, until `each` returns false.
 async fn walk_queues(
     caller: &Caller,
     context: &Context,
@@ -119,7 +119,7 @@ async fn walk_queues(
         .await
 }
 
-/// Counts ready messages like the AMQP gateway, which excludes delayed and parked ones.
+/// Counts ready messages as the AMQP gateway does: without delayed and parked messages.
 fn ready_count(stats: &Stats) -> u64 {
     stats.ready + stats.retrying + stats.unseen
 }
@@ -251,7 +251,8 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
                 found = queue.subs.into_iter().find(|sub| sub.name == "default");
                 false
             };
-            // Starts the listing at a prefix of the name, which sorts shortly before it.
+            // The listing starts after a given name. Use `name` without its last character, which
+            // sorts shortly before `name`.
             let after = name[..name.floor_char_boundary(name.len().saturating_sub(1))].to_owned();
             let wanted = Selection {
                 after,

@@ -17,9 +17,10 @@ pub struct Fault {
     pub code: Code,
     /// A human-readable message, sent if the response has a field for it.
     pub message: String,
-    /// The indexes of the batch's records that caused the error, if not all did.
+    /// The indexes of the records in the batch that caused the error. Empty if the error concerns
+    /// the whole batch.
     pub records: Vec<i32>,
-    /// Whether the topic is unknown because its whole namespace is.
+    /// Whether the topic is unknown because its namespace does not exist.
     pub lacks_namespace: bool,
 }
 
@@ -69,8 +70,7 @@ impl Fault {
         Self { code, ..self }
     }
 
-    /// Maps the code to one that clients retry for a read request. They retry only a few codes
-    /// there.
+    /// Maps the code to one that clients retry. For read requests, clients retry only a few codes.
     pub(crate) fn for_read(self) -> Self {
         match self.code {
             Code::RequestTimedOut | Code::NotEnoughReplicas => Self {
@@ -95,7 +95,8 @@ impl Fault {
             Reason::Unknown | Reason::InTransit | Reason::ShardsLagging | Reason::Internal => {
                 Code::RequestTimedOut
             }
-            // Clients retry these codes too, so a full queue applies backpressure.
+            // Clients retry the next two Kafka error codes, so overload or a full queue applies
+            // backpressure.
             Reason::Overloaded | Reason::MemberUnfit => Code::NotEnoughReplicas,
             Reason::NoSpace | Reason::QueueFull | Reason::QuotaReached | Reason::LimitReached => {
                 Code::KafkaStorageError
@@ -109,7 +110,8 @@ impl Fault {
             Reason::PreconditionFailed | Reason::RevisionChanged => Code::InvalidUpdateVersion,
             _ => Code::InvalidRequest,
         };
-        // Truncate the message, since it may quote a name and be repeated for each partition.
+        // Truncate the error message. It may quote a name, and the response may repeat it for each
+        // partition.
         let message =
             &description.message[..description.message.floor_char_boundary(MESSAGE_BYTES_MAX)];
         Self {

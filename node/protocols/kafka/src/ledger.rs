@@ -18,8 +18,7 @@ use crate::limits::STATE_BYTES_MAX;
 
 const PART_BYTES: usize = 60 << 10;
 
-/// The location of a stored group or transaction state: its key prefix, and its version and number
-/// of parts when it was read.
+/// Where a group's or transaction's state is stored. `version` and `parts` are as of the last read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StateLocation {
     prefix: String,
@@ -61,8 +60,8 @@ pub(crate) async fn scan(
     }
 }
 
-/// Calls `each` for every state under a prefix. One that changes while its parts are read may be
-/// skipped.
+/// Calls `each` for every group or transaction state under a key prefix. A state that changes while
+/// its parts are being read may be skipped.
 pub(crate) async fn for_each_state<T: prost::Message + Default>(
     service: &Service,
     context: &Context,
@@ -106,8 +105,8 @@ pub(crate) async fn for_each_state<T: prost::Message + Default>(
     .await
 }
 
-/// The first string field of a stored state, such as its id, if this KV entry is the state's first
-/// part.
+/// Reads the first string field of a stored state, such as its id. `None` unless this KV entry is
+/// the state's first part.
 pub(crate) fn leading_string_field(entry: &KvEntry) -> Option<&str> {
     // Skip the number of parts and the field's tag.
     let mut rest = entry.value.get(2..).filter(|_| entry.key.ends_with("00"))?;

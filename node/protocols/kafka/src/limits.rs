@@ -22,7 +22,8 @@ pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 pub const THROTTLE_MAX: Duration = Duration::from_secs(10);
 /// Timeout for receiving the rest of a request, and for writing a response.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A request gets one more second than [`TRANSFER_TIMEOUT`] for this many of its bytes.
+/// The slowest accepted upload rate. A request's [`TRANSFER_TIMEOUT`] is extended by one second per
+/// this many bytes.
 pub const REQUEST_BYTES_PER_SECOND_MIN: usize = 16 << 10;
 /// Maximum Produce requests per connection that are awaiting their responses.
 pub const IN_FLIGHT_MAX: usize = 64;
@@ -58,8 +59,8 @@ pub const SESSION_TIMEOUT_MS: std::ops::RangeInclusive<i32> = 1000..=1_800_000;
 pub const INITIAL_REBALANCE_DELAY: Duration = Duration::from_millis(500);
 /// The longest timeout of a transaction.
 pub const TRANSACTION_TIMEOUT_MS_MAX: i32 = 60 * 60 * 1000;
-/// A connection is closed if the offsets that it announced for a transaction take longer than this
-/// to arrive.
+/// How long a producer may take to send the offsets that it announced with `AddOffsetsToTxn`. After
+/// that, its connection is closed.
 pub const ANNOUNCED_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
 /// Timeout for a call to another node.

@@ -1,4 +1,4 @@
-//! Answers the calls of other gateways, and those of this node's service.
+//! Answers calls from other nodes' Kafka gateways, and from this node's service layer.
 
 use std::sync::Arc;
 

@@ -156,7 +156,8 @@ impl<'a> Configs<'a> {
         self.text(name).trim().parse().unwrap_or(0)
     }
 
-    /// Reads a timestamp limit, falling back to Kafka 3's older setting for both directions.
+    /// Reads the limit `name` on how far timestamps may lie in the past or future. Falls back to
+    /// Kafka 3's single setting for both directions.
     pub(crate) fn time_limit(self, name: &str) -> i64 {
         match self.number(name) {
             i64::MAX => self.number("message.timestamp.difference.max.ms"),
@@ -250,7 +251,7 @@ pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogS
     }
     let natural = |name| configs.number(name).cast_unsigned();
     // Retention limits apply only if `cleanup.policy` includes `delete`. Stream processors also set
-    // them on changelogs that are only compacted.
+    // these limits on changelogs that must only be compacted.
     let bound = |name| {
         u64::try_from(configs.number(name))
             .ok()

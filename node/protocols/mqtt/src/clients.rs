@@ -64,8 +64,8 @@ impl Clients {
         }
     }
 
-    /// A cluster client for this login that has streams to spare. Each clone of the `Arc` counts as
-    /// one user of it.
+    /// Returns a cluster client for this login with streams to spare. Each clone of the `Arc`
+    /// counts as one user of the client.
     pub(crate) fn get(&self, login: &Login) -> Result<Arc<Pooled>> {
         let mut pool = self.pool.lock();
         if pool.by_login.len() >= pool.sweep_at {

@@ -1,7 +1,7 @@
 //! Commits what a client sends, in order: its messages, and each step of a QoS 2 exchange.
 //!
-//! All waiting steps go into one transaction, and only one is in flight. The client library applies
-//! it once even if the leader changes, and it fails if another connection has taken the session.
+//! All waiting steps go into one transaction, and only one transaction is in flight. It is applied
+//! once even if the leader changes. It fails if another connection has taken the session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,7 +26,8 @@ use crate::stored::StoredSession;
 
 /// How often a commit is retried while a queue, a quota or the disk is full.
 const BLOCKED_RETRY: Duration = Duration::from_millis(500);
-/// A large message is retried less often, because each attempt is written to the Raft log.
+/// Limits the bytes per second spent on retrying a blocked message. Each attempt is written to the
+/// Raft log, so a large message is retried less often.
 const BLOCKED_BYTES_PER_SECOND: u32 = 1 << 20;
 /// How long a blocked commit is retried. Meanwhile the reader may be paused, and cannot notice a
 /// dead client.
@@ -101,15 +102,16 @@ pub(crate) struct Committer {
     exchanges: Exchanges,
     waiting: VecDeque<Done>,
     in_flight: Option<BoxFuture<'static, Attempt>>,
-    /// The maximum steps per commit. It is halved after a refused batch, which isolates a faulty
+    /// The maximum steps per commit. The limit is halved after a refused batch, to isolate a faulty
     /// message.
     batch_max: usize,
-    /// The number of steps for the client's own publishes that are not acknowledged yet.
+    /// How many of the client's own publishes and `PUBREL` packets still await their
+    /// acknowledgement.
     unanswered: usize,
     pause: Duration,
     /// How long the first waiting message may still be retried.
     patience: Duration,
-    /// Set once the connection has ended, which leaves no time to retry.
+    /// Set once the connection has ended. Blocked commits are then no longer retried.
     pub(crate) is_closing: bool,
 }
 
@@ -185,16 +187,16 @@ impl Committer {
         }
     }
 
-    /// Requeues a refused batch so that the next attempt makes progress: halved, delayed, or with
-    /// its single publish turned into a refusal.
+    /// Requeues a refused batch so that the next attempt makes progress. The batch is halved or
+    /// delayed, or its only publish is replaced by a refusal to the client.
     fn requeue_refused_batch(&mut self, mut batch: Vec<Done>, error: &Error) -> Result {
         let Error::Refused(refusal) = error else {
             return Err(error.into());
         };
         match refusal.unmet {
             Some(Unmet::Require { .. }) => return Err(Fault::taken_over()),
-            // Close the connection. The message is redelivered with the same packet id on the next
-            // one.
+            // A delivery's lease was lost, so close the connection. On the next connection, the
+            // message is redelivered with the same packet id.
             Some(_) => return Err(Fault::new(Code::UNSPECIFIED_ERROR, &refusal.message)),
             None => {}
         }
@@ -226,8 +228,8 @@ impl Committer {
         for done in batch.into_iter().rev() {
             self.waiting.push_front(done);
         }
-        // Commit the acknowledgements of deliveries first. They drain the client's queue, which may
-        // free the missing space.
+        // Commit the acknowledgements of deliveries first. They remove messages from the client's
+        // queue, and so may free the space that the publishes need.
         (self.waiting.make_contiguous()).sort_by_key(|done| !done.step.is_outbound());
         Ok(())
     }
@@ -244,8 +246,8 @@ impl Committer {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            // Do not wait for a partition that is down: MQTT acknowledges in order, so it would
-            // block all topics.
+            // Do not wait for a partition that is down. MQTT acknowledges in order, so the wait
+            // would block all topics.
             let transaction = transaction.wait_for_blocked_arrival(std::future::ready(()));
             let outcome = transaction.commit_skipping(Tolerance::Unroutable).await;
             let outcome = outcome.map(|(_, skipped)| {
@@ -280,8 +282,9 @@ impl Committer {
         self.waiting.drain(..count).collect()
     }
 
-    /// Applies a batch to the QoS 2 state in `exchanges`. Returns the transaction to commit, if
-    /// anything must be stored, and for each of its messages the index of its step.
+    /// Applies a batch to the QoS 2 state in `exchanges`. Returns the transaction to commit, or
+    /// `None` if nothing must be stored. Also returns the index in `batch` of each published
+    /// message.
     fn transaction(
         &self,
         batch: &mut [Done],

@@ -20,8 +20,8 @@ use crate::output::Output;
 use crate::packet::{Code, Encoder, Version, decode_connect};
 use crate::reader::{End, Reader};
 
-/// How long a connection keeps reading after another takes over its session, or when the node
-/// stops. Its client may have sent messages and `DISCONNECT` just before.
+/// How long a connection keeps reading after another connection takes over its session, or after
+/// the node starts to stop. The client may have just sent messages and `DISCONNECT`.
 const LAST_READ: Duration = Duration::from_millis(20);
 /// An unanswered `CONNECT` of this age is dropped if its socket is closed, or if a retained message
 /// follows it, which could replace a newer one. A younger `CONNECT` is always served, because some
@@ -110,7 +110,8 @@ async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened
     Box::pin(session.stored.close(discard_will, expiry_seconds)).await;
 }
 
-/// Returns when the connection has ended, and what the client had sent has taken effect.
+/// Serves an open connection. Returns once the connection has ended and the client's last packets
+/// have taken effect.
 async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &mut Opened) -> End {
     let Opened {
         session,
@@ -158,7 +159,8 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
     }
 }
 
-/// Waits until a write to the socket has failed. The failure may be noticed with a delay.
+/// Waits until a write to the socket has failed. This polls, so it may return up to `WRITER_IDLE`
+/// late.
 async fn wait_until_broken(outbox: &Outbox) {
     loop {
         sleep(WRITER_IDLE).await;

@@ -60,8 +60,9 @@ impl Flight {
     }
 }
 
-/// Progress in storing the positions of QoS 2 messages before they are sent. If this node crashes
-/// and such a message leaves the queue, the next connection can then release its packet id.
+/// Progress in storing the positions of QoS 2 messages before they are sent. The positions let the
+/// next connection release a message's packet id, if this node crashes and the message leaves the
+/// queue.
 enum WriteAhead {
     /// The first blocked message cannot be sent until its position is stored.
     Needed,
@@ -105,8 +106,8 @@ pub(crate) struct Deliveries {
     /// polled round-robin, starting with the first.
     sources: Vec<(String, Source)>,
     flights: BTreeMap<u16, Flight>,
-    /// Messages that cannot be sent yet, with their sources. The first waits for a free packet id,
-    /// or for its position to be stored.
+    /// Messages that cannot be sent yet, with their sources. The first message is waiting for a
+    /// free packet id, or for its position to be stored.
     blocked: VecDeque<(String, Delivery<Bytes>)>,
     last_shared_id: u16,
     /// Whether the session's queue has had messages since the last check.
@@ -116,14 +117,14 @@ pub(crate) struct Deliveries {
     /// Set if the session is new or was idle, so that no earlier connection can have sent the next
     /// messages.
     pub(crate) is_caught_up: bool,
-    /// The positions of the QoS 2 messages that earlier connections may have sent, until they are
-    /// sent again or their ids are free.
+    /// The positions of the QoS 2 messages that earlier connections may have sent. A position is
+    /// kept until its message is sent again or its packet id is free.
     pub(crate) unreceived: BTreeSet<u64>,
     /// Whether the session's QoS 2 state is stored in the cluster.
     pub(crate) is_stored: bool,
     write_ahead: WriteAhead,
-    /// Whether the connection began with a withheld subscription: one that may not deliver, for
-    /// example because its user lacks a grant.
+    /// Whether the session had a withheld subscription when this connection began. A withheld
+    /// subscription may not deliver, for example because its user lacks a grant.
     pub(crate) has_withheld: bool,
 }
 
@@ -167,7 +168,7 @@ impl Deliveries {
         self.has_source(OWN)
     }
 
-    /// Stops consuming the session's queue, unless that was used since the last call.
+    /// Stops consuming the session's own queue if the queue has been idle since the last call.
     pub(crate) async fn detach_own_if_unused(&mut self) {
         let is_waiting =
             !self.blocked.is_empty() || self.flights.range(..=OWN_IDS).next().is_some();
@@ -246,8 +247,8 @@ impl Deliveries {
         self.output.outbox.backlog() < OUTBOX_BYTES
     }
 
-    /// Sends the messages that are ready. Returns once it has handled any, or with the positions
-    /// that must be stored before [`Self::finish_write_ahead`] is called.
+    /// Sends the messages that are ready, and completes once it has handled any. If it returns
+    /// positions, the caller must store them and then call [`Self::finish_write_ahead`].
     pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
@@ -300,7 +301,8 @@ impl Deliveries {
         Ok(all)
     }
 
-    /// Allows the QoS 2 messages to be sent whose positions have now been stored.
+    /// Records that the positions of the blocked QoS 2 messages are stored, so that the messages
+    /// may be sent.
     pub(crate) fn finish_write_ahead(&mut self) {
         if let WriteAhead::Committing(positions) = &mut self.write_ahead {
             self.write_ahead = WriteAhead::Done(std::mem::take(positions));
@@ -326,20 +328,21 @@ impl Deliveries {
         Ok(None)
     }
 
-    /// Sends or discards a message. Returns it if it has to wait for a packet id.
+    /// Sends or discards a message. Returns the message if it cannot be sent yet, for example for
+    /// lack of a packet id.
     fn send(&mut self, source: &str, mut delivery: Delivery<Bytes>) -> Option<Delivery<Bytes>> {
         if source == OWN {
             self.is_used = true;
-            // Clear the flag for a message that was leased during a detach, but never sent to the
-            // client.
+            // Clear `redelivered` if the message was only leased while the consumer was detaching,
+            // and was never sent to the client.
             delivery.redelivered &= !self.is_caught_up || delivery.position <= self.last_position;
             self.last_position = self.last_position.max(delivery.position);
             self.release_orphaned_ids(delivery.position);
         }
         let view = View(&delivery);
         let wanted = self.first_matching_topic(source, &view);
-        // Do not resend at QoS 0 what the client may have received already, unless it was published
-        // at QoS 1.
+        // The client may already have a redelivered message. Resend it at QoS 0 only if it was
+        // published at QoS 1.
         let may_send = |it: &Wanted| it.qos > 0 || !delivery.redelivered || view.qos() == 1;
         let (wanted, topic) = match wanted {
             Some(found) if may_send(&found.0) => found,
@@ -369,8 +372,8 @@ impl Deliveries {
         };
         let is_full = id != 0 && self.flights.len() >= self.window;
         match self.flights.get_mut(&id) {
-            // This redelivers a message whose lease was lost while in flight. The client still has
-            // the packet, so only replace the lease.
+            // The cluster has redelivered a message that is still in flight to the client, because
+            // its lease was lost. Replace the lease without sending the packet again.
             Some(Flight::Sent(_, held)) if source == OWN && held.position == delivery.position => {
                 std::mem::replace(held, Box::new(delivery)).leave();
                 return None;
@@ -483,9 +486,9 @@ impl Deliveries {
         withheld.any(|it| (view.topics()).any(|topic| topics::matches(&it.topics, &topic)))
     }
 
-    /// Releases the packet ids of the QoS 2 messages before `position` that an earlier connection
-    /// has sent, and that have left the queue since. Otherwise the client would take a later
-    /// message with such an id for a duplicate.
+    /// Releases the packet ids of QoS 2 messages before `position` that an earlier connection sent,
+    /// but that are no longer in the queue. Otherwise the client would mistake a later message with
+    /// the same id for a duplicate.
     fn release_orphaned_ids(&mut self, position: u64) {
         let missing = self.unreceived.range(..position).copied().map(packet_id);
         for id in Vec::from_iter(missing) {
@@ -507,8 +510,8 @@ impl Deliveries {
     pub(crate) fn handle_pubrec(&mut self, id: u16) -> Result<Option<Box<Delivery<Bytes>>>> {
         match self.flights.get(&id) {
             Some(Flight::Released) => self.release(id),
-            // Report an unknown id only once caught up. Before that, its message may be about to be
-            // resent, and must not be released first.
+            // Report an unknown packet id only once redeliveries are caught up. Until then, the
+            // message with that id may be about to be resent, and `PUBREL` must not precede it.
             None if self.is_caught_up => {
                 self.output
                     .ack(Ack::Released, id, Code::PACKET_ID_NOT_FOUND)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 /// The number of packet ids for the session's own queue. A message's id derives from its position,
-/// so a later connection uses the same one. Higher ids are for shared subscriptions.
+/// so a later connection resends it with the same id. Higher ids are for shared subscriptions.
 pub(crate) const OWN_IDS: u16 = 32_768;
 
 pub(crate) fn packet_id(position: u64) -> u16 {
@@ -19,8 +19,8 @@ pub(crate) struct Exchanges {
     pub(crate) inbound: BTreeSet<u16>,
     /// The packet ids of deliveries that the client has received, and that await `PUBCOMP`.
     pub(crate) outbound: BTreeSet<u16>,
-    /// The positions of messages that the client may have, and whose `PUBREC` is missing. They are
-    /// stored before the messages are sent.
+    /// The positions of messages that may have reached the client, but have no `PUBREC` yet. The
+    /// positions are stored before the messages are sent.
     pub(crate) unreceived: BTreeSet<u64>,
 }
 

@@ -38,8 +38,8 @@ impl Fault {
     }
 }
 
-/// Maps a cluster error to a reason code that is valid in every acknowledgement, unless the cluster
-/// did not answer.
+/// Maps a cluster error to a reason code. A refusal gets a code that is valid in every
+/// acknowledgement. If the cluster did not answer, the code is `SERVER_BUSY`.
 impl From<&Error> for Fault {
     fn from(error: &Error) -> Self {
         let Error::Refused(refusal) = error else {

@@ -18,9 +18,9 @@ pub const TOPIC_ALIASES_MAX: u16 = 32;
 pub const SHARED_MAX: usize = 64;
 /// How many messages are prefetched from the session's queue.
 pub const OWN_CREDIT: u32 = 256;
-/// How many messages are prefetched from a shared queue, and so withheld from the group's other
-/// members.
+/// How many messages are prefetched from a shared subscription's queue. The group's other members
+/// cannot receive prefetched messages.
 pub const SHARED_CREDIT: u32 = 64;
-/// How long a request waits for a leader before its connection is closed, so that the client tries
-/// another node.
+/// How long a request waits for a leader. After that, the connection is closed so that the client
+/// tries another node.
 pub const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -23,7 +23,8 @@ const USER_PROPERTIES: &str = "mqtt-user-properties";
 /// The header for a content type that the message's own field cannot hold.
 const CONTENT_TYPE: &str = "mqtt-content-type";
 const RESPONSE_TOPIC: &str = "mqtt-response-topic";
-/// AMQP and STOMP read and write this header, which can hold only a short text.
+/// The header for correlation data that is a short text. The AMQP and STOMP gateways use the same
+/// header for their correlation id.
 const CORRELATION_ID: &str = "amqp-correlation-id";
 const CORRELATION_DATA: &str = "mqtt-correlation-data";
 /// Maximum user properties stored as headers. The remaining headers are reserved for the gateway
@@ -97,8 +98,8 @@ impl Stored {
         }
     }
 
-    /// Encodes the message for storage as a will or a retained message. The leader restores its
-    /// topic.
+    /// Encodes the message for storage as a will or a retained message. The leader adds the topic
+    /// back when it publishes the message.
     pub(crate) fn encode(&self) -> Bytes {
         quorate_client::mqtt::encode(self.message.clone(), &self.content_type)
     }
@@ -132,7 +133,8 @@ impl View<'_> {
         exchange == Some(topics::EXCHANGE.as_bytes()) || self.retained_for().is_some()
     }
 
-    /// The filter for which the leader has copied this retained message.
+    /// If this is a copy of a retained message, the topic filter of the subscription that the
+    /// leader copied it for.
     pub(crate) fn retained_for(&self) -> Option<&[u8]> {
         let meta = &self.0.meta;
         (meta.header(RETAINED_FOR_HEADER)).filter(|_| meta.header(EXCHANGE_HEADER).is_none())
@@ -154,8 +156,8 @@ impl View<'_> {
         self.0.meta.header(CLIENT) == Some(client_id)
     }
 
-    /// Whether the message expired at least a second ago. The grace period lets one with a tiny
-    /// lifetime get through.
+    /// Whether the message expired at least a second ago. The grace period lets a message with a
+    /// tiny TTL be delivered.
     pub(crate) fn has_expired(&self) -> bool {
         // A delay postpones the expiry, so a delayed message is not checked here.
         let is_delayed = self.0.meta.delay.is_some() || self.0.meta.deliver_at.is_some();

@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 const TICK: Duration = Duration::from_millis(500);
-/// A gap this long between ticks is a pause. What piled up during one is read within this time.
+/// A gap this long between timer ticks means that the process was paused. Packets read within this
+/// time after a pause may have arrived during the pause.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Pauses {

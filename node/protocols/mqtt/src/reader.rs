@@ -93,8 +93,8 @@ impl Reader {
         Ok(self.take(header.remaining))
     }
 
-    /// Passes packets to the session until the connection ends. It answers pings itself, so that a
-    /// wait for the cluster does not look like a dead link.
+    /// Passes packets to the session until the connection ends. Pings are answered here, so that
+    /// the client does not mistake a wait for the cluster for a dead connection.
     pub(crate) async fn forward(
         &mut self,
         session: mpsc::UnboundedSender<Box<Inbound>>,
@@ -120,7 +120,7 @@ impl Reader {
             let budget = memory.publish_budget(bytes);
             let (permit, body) = if length <= READ_BYTES_MAX {
                 self.fill_to(length).await?;
-                // Acknowledgements must not wait for memory, because they free it.
+                // Acknowledgements must not wait for memory, because processing them frees memory.
                 let permit = match !header.is_publish() && length <= ACK_BYTES_MAX {
                     true => budget.charge(bytes),
                     false => budget.acquire(bytes).await,
@@ -204,8 +204,8 @@ impl Reader {
     }
 
     fn take(&mut self, length: usize) -> Bytes {
-        // Hand a large packet the whole buffer, so that the connection does not keep it. Copy a
-        // small one, so that it does not pin the buffer.
+        // Give a large packet the whole read buffer, so that the connection does not keep a large
+        // buffer. Copy a small packet, so that it does not pin the buffer.
         if length > READ_BYTES_MAX {
             let rest = BytesMut::from(&self.buffer[length..]);
             let mut whole = std::mem::replace(&mut self.buffer, rest);

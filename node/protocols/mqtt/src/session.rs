@@ -158,7 +158,8 @@ impl Session {
         let step = match packet {
             Packet::Publish(publish) => match self.build_publish_step(publish) {
                 Ok(step) => Some(step),
-                // Commit the earlier publishes before closing the connection for this one.
+                // This publish is invalid and closes the connection. Commit the earlier publishes
+                // first.
                 Err(fault) => return self.flush().await.and(Err(fault)),
             },
             Packet::Ack(Ack::Accepted, id, _) => return self.deliveries.acknowledge(id, 1),

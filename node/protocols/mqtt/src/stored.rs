@@ -1,4 +1,5 @@
-//! Maintains and releases a connection's ownership of its MQTT session, which the leader stores.
+//! Maintains and releases a connection's ownership of its MQTT session. The session itself is
+//! stored by the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use tokio::sync::Notify;
 use crate::clients::Pooled;
 use crate::fault::{Fault, Result};
 
-/// The pause before resuming the session again, so that a leader that refuses at once is not asked
-/// in a tight loop.
+/// The pause before each attempt to resume the session. It prevents a tight loop if the leader
+/// refuses at once.
 const RESUME_PAUSE: Duration = Duration::from_millis(50);
 
 /// Maximum attempts to close the session. Each waits [`crate::limits::CLUSTER_TIMEOUT`] for a
@@ -32,7 +33,8 @@ impl StoredSession {
         format!("{SESSION_PREFIX}{}", self.calls.client_id())
     }
 
-    /// Keeps ownership of the session across leader changes. Returns the reason once it is lost.
+    /// Keeps ownership of the session across leader changes. Returns the reason once ownership is
+    /// lost.
     pub(crate) async fn keep(&self, hold: &mut Hold) -> Fault {
         loop {
             match hold.next().await {

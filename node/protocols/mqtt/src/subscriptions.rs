@@ -62,8 +62,8 @@ impl Session {
             let text = format!("a session may have {SHARED_MAX} shared subscriptions");
             return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
         }
-        // Limit shared subscriptions to QoS 1: a message goes to another member if this one leaves,
-        // which QoS 2 forbids.
+        // Limit shared subscriptions to QoS 1. If this member leaves, its unacknowledged messages
+        // go to another member, and QoS 2 forbids such a handover.
         let options = options.with_qos_at_most(if is_shared { 1 } else { 2 });
         let subscription = mqtt::Subscription {
             filter: text.clone(),

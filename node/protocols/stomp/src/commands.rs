@@ -101,8 +101,8 @@ impl Commands {
         }
     }
 
-    /// Handles `SEND`. It takes `receipt` if the publish confirmation will trigger the `RECEIPT`
-    /// frame.
+    /// Handles `SEND`. Takes the id out of `receipt` if the `RECEIPT` frame will be sent later,
+    /// when the publish is confirmed.
     async fn send(
         &mut self,
         head: &mut Head,
@@ -171,8 +171,9 @@ impl Commands {
         Ok(())
     }
 
-    /// Acks or nacks a message, and in cumulative mode its subscription's earlier ones. Each is
-    /// settled singly, since AMQP's `multiple` would also cover other subscriptions.
+    /// Acks or nacks a message. In cumulative mode, also settles the subscription's earlier
+    /// messages. Each is settled on its own, since AMQP's `multiple` would also cover other
+    /// subscriptions.
     pub(crate) async fn settle(&mut self, one: Settlement) {
         let mut earlier = Vec::new();
         {

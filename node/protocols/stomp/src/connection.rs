@@ -80,8 +80,9 @@ async fn open(
     let mut opened = link
         .open("stomp", &login, vhost.unwrap_or(DEFAULT_VHOST))
         .await;
-    // Fall back to the default vhost if an unknown one looks like a host name, which clients send
-    // when given none. The name is tried first, since a namespace may have dots too.
+    // Clients send the server's host name if no vhost is configured. So if a vhost with dots does
+    // not exist, fall back to the default. The name is tried first, since a namespace may have dots
+    // too.
     if vhost.is_some_and(|it| it.contains('.'))
         && opened.as_ref().is_err_and(Exception::is_unknown_vhost)
     {

@@ -138,7 +138,8 @@ impl Head {
         self.get(name).ok_or_else(|| Error::missing(name))
     }
 
-    /// Reads an id header, with a length limit because the connection keeps it in memory.
+    /// Reads a header that holds an id. The length is limited, because the connection keeps ids in
+    /// memory.
     pub(crate) fn id(&self, name: &str) -> Result<Option<&str>, Error> {
         match self.get(name) {
             Some(id) if id.len() > ID_BYTES_MAX => Err(Error::invalid(
@@ -193,8 +194,8 @@ impl<'a> Writer<'a> {
         self.out.push(b'\n');
     }
 
-    /// Writes a header name or value with escapes. Version 1.0 defines none, but a newline, or a
-    /// colon in a name, is still escaped because it would break the header.
+    /// Writes a header name or value with escapes. STOMP 1.0 defines no escapes. Even there,
+    /// newlines and colons in names are escaped, because they would break the header.
     fn put_escaped(&mut self, text: &[u8], is_name: bool) {
         let has_escapes = self.version > Version::V10;
         for byte in text {

@@ -30,7 +30,8 @@ impl Gateway {
         random: Arc<dyn Random>,
         builder: impl Fn() -> ClientBuilder + Send + Sync + 'static,
     ) -> Self {
-        // Under one name, the node's two gateways would release each other's exclusive queues.
+        // Use a different node name than the AMQP gateway. Otherwise the two gateways would delete
+        // each other's exclusive queues as stale.
         config.node += "+stomp";
         Self(quorate_amqp::Gateway::new(config, random, builder))
     }

@@ -44,11 +44,12 @@ pub(crate) enum AckMode {
 pub(crate) enum Pending {
     /// A `SEND` that awaits the confirmation with this number, and its receipt id.
     Publish(u64, String),
-    /// Any other frame. It is complete when the channel answers the `channel.flow` that was sent
-    /// after its requests.
+    /// A frame other than a confirmed `SEND`. The gateway follows the frame's requests with a
+    /// `channel.flow`, and the frame is complete when the channel answers that.
     Frame {
         receipt: Option<String>,
-        /// The subscription that this frame ends, once its last message has been sent.
+        /// The subscription that this frame ends. It is removed once its last message has been
+        /// sent.
         ends: Option<u64>,
     },
 }
@@ -66,8 +67,8 @@ impl State {
         frame.end();
     }
 
-    /// Writes an `ERROR` frame, and ends the connection. It names the oldest outstanding receipt,
-    /// whose frame is the one at fault or follows it.
+    /// Writes an `ERROR` frame, and ends the connection. The frame names the oldest outstanding
+    /// receipt. That receipt belongs to the frame at fault, or to a later one.
     fn fail(&mut self, out: &mut Vec<u8>, mut error: Error) -> ControlFlow<()> {
         error.receipt = self.pending.drain(..).find_map(|it| match it {
             Pending::Publish(_, receipt) => Some(receipt),
@@ -105,7 +106,8 @@ impl State {
         frame.body(body);
     }
 
-    /// The subscription and delivery tag in the id of one of this connection's messages.
+    /// Parses a `message-id` that this connection issued into its subscription number and delivery
+    /// tag.
     pub(crate) fn parse_message_id(&self, id: &str) -> Option<(u64, u64)> {
         let (number, rest) = id.strip_prefix("T_")?.split_once("@@")?;
         let tag = rest.strip_prefix(&self.session)?.strip_prefix("@@")?;

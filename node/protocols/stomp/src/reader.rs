@@ -151,8 +151,8 @@ impl Reader {
         if self.buffer[length] != 0 {
             return Err(malformed("no NUL follows the body; check its content-length").into());
         }
-        // Hand a large body the whole buffer, so that the connection does not keep it. Copy a small
-        // one, so that it does not pin the buffer.
+        // Give a large body the whole read buffer, so that the connection does not keep a large
+        // buffer. Copy a small body, so that it does not pin the buffer.
         let body = match length > READ_BYTES {
             true => {
                 let rest = BytesMut::from(&self.buffer[length + 1..]);

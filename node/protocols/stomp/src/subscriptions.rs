@@ -101,7 +101,8 @@ impl Commands {
         exchange: ShortString,
         routing_key: ShortString,
     ) -> Result<ShortString, Error> {
-        // With the user in the name, a grant can cover only that user's subscriptions.
+        // Put the user in the queue name, so that a grant can be limited to that user's
+        // subscription queues.
         let prefix = format!("{STOMP_QUEUE_PREFIX}{}/", self.session.user());
         let queue = match head.get("x-queue-name") {
             Some(name) => to_short_string("x-queue-name", name)?,
@@ -195,7 +196,8 @@ impl Commands {
         Ok(found.number)
     }
 
-    /// The destination for replies to a `/temp-queue/NAME`. Its first use subscribes the client.
+    /// Returns the destination for replies to a `/temp-queue/NAME`. On first use of the name,
+    /// creates its queue and subscribes the client.
     pub(crate) async fn reply_address(&mut self, name: &str) -> Result<String, Error> {
         to_short_string("reply-to", name)?;
         if !self.subscriptions.temporary.contains_key(name) {
@@ -228,8 +230,8 @@ impl Commands {
     }
 }
 
-/// The declaration of a queue, with the flags and arguments in a frame's headers. Unless it
-/// `is_shared`, it belongs to one subscription.
+/// Builds a `queue.declare` from the flags and arguments in a frame's headers. Without `is_shared`,
+/// the queue belongs to one subscription.
 pub(crate) fn declaration(
     queue: ShortString,
     head: &Head,
@@ -241,8 +243,8 @@ pub(crate) fn declaration(
         false => is_durable(head)?.unwrap_or(false),
     };
     let auto_delete = head.flag("auto-delete")?.unwrap_or(!is_shared && !durable);
-    // Give a temporary queue an expiry. Nothing else deletes it if the binding is refused, or if
-    // the node dies before it has a consumer.
+    // Give a temporary queue an expiry. Nothing else deletes the queue if its binding is refused,
+    // or if the node dies before the queue has a consumer.
     let expiry = TEMPORARY_EXPIRY.as_millis().to_string();
     let is_unnamed = !is_shared && !durable && head.get("x-queue-name").is_none();
     let expiry = is_unnamed.then_some(("x-expires", &expiry));

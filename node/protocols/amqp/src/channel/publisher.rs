@@ -1,8 +1,8 @@
 //! Stores a channel's publishes and confirms them.
 //!
 //! All waiting publishes go into one transaction, and only one transaction is in flight. That keeps
-//! the order across queues and exchanges, and the client's session applies it exactly once even if
-//! the leader changes.
+//! the order across queues and exchanges. The producer session ensures that each transaction is
+//! applied exactly once, even if the leader changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -47,8 +47,8 @@ pub(super) struct Publisher {
     pub(super) confirmed: Option<u64>,
     waiting: VecDeque<Outgoing>,
     in_flight: Option<BoxFuture<'static, (Vec<Outgoing>, Stored)>>,
-    /// The maximum messages per batch. It is halved after a rejected batch, which isolates a faulty
-    /// message and adapts to the routing cost.
+    /// The maximum messages per batch. The limit is halved after a rejected batch, to isolate a
+    /// faulty message or to fit a batch that is too costly to route.
     batch_max: usize,
 }
 
@@ -132,8 +132,8 @@ impl Publisher {
     }
 
     fn confirm_batch(&mut self, batch: &[Outgoing], skipped: &Skipped) {
-        // Other protocols, such as STOMP, turn a returned message into a fatal error, so confirm
-        // the messages before it first.
+        // Other protocols, such as STOMP, turn a returned message into a fatal error. Confirm the
+        // earlier messages before returning one.
         let is_returned = |at: &usize| batch[*at].message.method.mandatory;
         let returned = (skipped.unroutable.iter().map(|at| *at as usize)).find(is_returned);
         if let Some(at) = returned.filter(|_| self.shared.outbox.has_encoder()) {

@@ -24,9 +24,10 @@ pub(crate) enum Request {
         settlement: Settlement,
         method: (u16, u16),
     },
-    /// Any other method, with a future that completes once earlier publishes are stored.
+    /// Any other method. The future completes once the connection's earlier publishes are stored.
     Call(AMQPClass, BoxFuture<'static, ()>),
-    /// Opens one transaction on a channel in confirm mode, which AMQP itself cannot do.
+    /// Opens a single transaction on a channel in confirm mode. Only other protocols send this,
+    /// since AMQP does not allow it.
     Begin,
     Refuse(Exception),
     Close,

@@ -16,7 +16,7 @@ use crate::shared::ConnectionState;
 
 pub(super) struct Topology {
     shared: Arc<ConnectionState>,
-    /// The queue that the channel declared last, which an empty queue name refers to.
+    /// The queue that the channel declared last. An empty queue name in a method means this queue.
     last_queue: String,
 }
 
@@ -286,9 +286,10 @@ impl Topology {
         Ok((spec.name, queue.map(counts).unwrap_or_default()))
     }
 
-    /// Creates a queue for direct reply-to, which is deleted with its consumer.
+    /// Creates a queue for direct reply-to. The queue is deleted when its consumer ends.
     pub(super) async fn declare_replies(&self) -> Result<String> {
-        // End the name with the user's: the cluster lets only that user consume from the queue.
+        // End the queue name with the user name. The cluster lets only that user consume from the
+        // queue.
         let name = format!(
             "{}.{}",
             self.shared.unique_name(&format!("{REPLY_TO}.")),
@@ -340,7 +341,8 @@ impl Topology {
         )
     }
 
-    /// Maps the result of a delete. Deleting something that does not exist succeeds.
+    /// Converts the result of a delete to an AMQP result. Deleting something that does not exist
+    /// succeeds.
     fn check_deleted(&self, what: &str, result: std::result::Result<(), Error>) -> Result {
         match result {
             Err(error) if error.reason() == Some(&Reason::InUse) => {

@@ -91,8 +91,8 @@ impl Link {
         self.host.log_in(Credentials { user, secret }).await
     }
 
-    /// Opens the channel. The returned future completes when the connection must end. It yields the
-    /// reason, unless that was already sent through the encoder.
+    /// Opens the channel. The returned future completes when the connection must end. The future
+    /// yields the error, or `None` if the error was already sent through the encoder.
     ///
     /// # Errors
     /// The vhost does not exist, or does not admit the user.
@@ -161,7 +161,7 @@ impl Session {
         self.shared.unique_name(prefix)
     }
 
-    /// Begins to receive a message.
+    /// Starts buffering an incoming message, charged to the memory budget for uploads.
     pub fn begin_upload(&self, size: Size) -> Upload {
         self.shared.memory.uploads.begin(size)
     }
@@ -219,15 +219,15 @@ impl Session {
     }
 
     async fn send(&mut self, request: Request, bytes: usize) {
-        // This fails only if the socket has, which ends the connection anyway.
+        // Sending fails only after a socket error, and that error ends the connection anyway.
         let _ = self
             .dispatcher
             .send_to_channel(CHANNEL, request, bytes)
             .await;
     }
 
-    /// Completes the pending requests, and requeues what is unacknowledged. Returns the error of a
-    /// request that has ended the connection, unless it was already sent through the encoder.
+    /// Completes the pending requests, and requeues unacknowledged deliveries. If a request ended
+    /// the connection, returns its error, unless the encoder has already sent that error.
     pub async fn finish(self) -> Option<Exception> {
         self.shared.closing.cancel();
         self.dispatcher.finish().await;

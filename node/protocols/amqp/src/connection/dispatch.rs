@@ -28,7 +28,8 @@ use crate::method;
 use crate::shared::{Barrier, ConnectionState};
 use crate::wire::frame::Frame;
 
-/// Shorter pauses in reading are not worth a pass over all channels.
+/// A pause in reading of at least this length extends the deadlines of partly received messages.
+/// Shorter pauses are not worth a pass over all channels.
 const EXCUSED_PAUSE_MIN: Duration = Duration::from_millis(5);
 
 pub(super) struct Dispatcher {
@@ -120,8 +121,8 @@ impl Dispatcher {
         }
     }
 
-    /// Stores what has arrived of a channel's message, and returns the message if it is complete.
-    /// Nothing is read meanwhile.
+    /// Buffers the received part of a channel's message, and returns the message if it is complete.
+    /// The socket is not read while this waits for memory.
     async fn store_partial(
         &mut self,
         id: u16,
@@ -152,7 +153,8 @@ impl Dispatcher {
         )))
     }
 
-    /// Returns when a partly received message has missed its deadline and others need its memory.
+    /// Returns when a partly received message has missed its deadline while other connections need
+    /// the memory that it holds.
     async fn wait_until_overdue(&mut self) -> End {
         if self.partial_bytes == 0 {
             return std::future::pending().await;
@@ -165,7 +167,7 @@ impl Dispatcher {
         }
     }
 
-    /// Fails if a check is due, and finds a partly received message that is overdue.
+    /// Fails if a partly received message is overdue. Checks at most once per `CHECK_INTERVAL`.
     fn check_uploads(&mut self, now: Instant) -> Result {
         if now < self.upload_check_at {
             return Ok(());
@@ -259,7 +261,8 @@ impl Dispatcher {
         self.send_response(id, &method!(Channel, channel::OpenOk {}))
     }
 
-    /// Returns a request and its size if the frame completes one, other than a publish.
+    /// Adds a frame to its channel's current request. Returns the request and its size once it is
+    /// complete, unless it is a publish.
     fn assemble(&mut self, id: u16, frame: Frame) -> Result<Option<(Request, usize)>> {
         let Some(open) = self.channels.get_mut(&id) else {
             return on_closed_channel(frame).map(|()| None);
@@ -327,8 +330,9 @@ impl Dispatcher {
             Ok(share) => share,
             // While reading is paused, only the writer can notice that the client has disconnected.
             Err(_) => {
-                // A full inbox also blocks acknowledgements and other channels' requests. If there
-                // may be any, tell publishes to stop waiting for unavailable partitions.
+                // A full inbox also blocks acknowledgements and other channels' requests. If the
+                // connection has consumers or other channels, tell its publishes to stop waiting
+                // for unavailable partitions.
                 let has_consumers = self.shared.consumers.available_permits() < CONSUMERS_MAX;
                 let has_more = has_consumers || self.channels.len() > 1;
                 let _hurry = has_more.then(|| self.shared.interrupt_publish_waits());

@@ -11,8 +11,8 @@ use crate::shared::ConnectionState;
 
 const CONCURRENCY: usize = 32;
 
-/// Periodically renews the connection's exclusive queues. Returns if one has expired during an
-/// outage of the cluster: the connection must then end too, so that its client learns of the loss.
+/// Periodically renews the connection's exclusive queues. Returns if a queue has expired during a
+/// cluster outage. The connection must then close, so that the client learns of the loss.
 pub(super) async fn renew(shared: &ConnectionState) -> Exception {
     let mut renewed_at = Instant::now();
     loop {

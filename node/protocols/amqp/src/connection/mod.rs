@@ -76,10 +76,11 @@ async fn run(host: &GatewayState, reader: &mut Reader, opened: handshake::Opened
     shared.failure.get().cloned().map_or(end, End::Failed)
 }
 
-/// Sends `connection.close-ok` and drains the input. Some clients still send channel frames, and
-/// unread bytes would reset the socket and lose the response.
+/// Sends `connection.close-ok` and drains the input. Some clients still send channel frames.
+/// Closing with those bytes unread would reset the socket and lose the response.
 async fn confirm_close(reader: &mut Reader, outbox: &Outbox) {
-    // aiormq loses its close reason if the response arrives before its event loop's next iteration.
+    // Delay the response briefly. The Python client aiormq loses its close reason if `close-ok`
+    // arrives before the next iteration of its event loop.
     tokio::time::sleep(std::time::Duration::from_millis(3)).await;
     outbox.send(0, &method!(Connection, connection::CloseOk {}));
     outbox.close();
@@ -94,8 +95,8 @@ async fn await_close_ok(reader: &mut Reader, outbox: &Outbox) {
                 return;
             }
             Err(End::Closed) => return confirm_close(reader, outbox).await,
-            // Frame boundaries are lost. Closing the socket with unread bytes would discard the
-            // reason.
+            // After a framing error, `close-ok` cannot be parsed, so only drain the input. Closing
+            // the socket with unread bytes could discard the error sent to the client.
             Err(End::Failed(_)) => return reader.discard().await,
             Ok(_) => {}
         }

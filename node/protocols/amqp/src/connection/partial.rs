@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::message::Published;
 
-/// How long a connection may wait for space while it has other incomplete messages. Those hold
-/// space too, so such connections could wait for each other forever.
+/// How long a connection may wait for upload memory while it has other incomplete messages. Those
+/// messages hold memory too, so without a limit such connections could deadlock.
 const INTERLEAVED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A partly received message. Its bytes are copied, so that they do not pin the read buffer.
@@ -43,7 +43,7 @@ impl Partial {
         }
     }
 
-    /// The size of its properties and its whole body.
+    /// The total size of the message's properties and body, including what has not arrived yet.
     pub(super) fn announced_bytes(&self) -> usize {
         self.property_bytes + self.body_bytes
     }
@@ -56,7 +56,8 @@ impl Partial {
         part.len() <= self.missing_bytes
     }
 
-    /// Accepts a body frame. Call [`Self::store`] before the next one, which would replace it.
+    /// Accepts a body frame. Only one frame is held, so call [`Self::store`] before pushing
+    /// another.
     pub(super) fn push(&mut self, part: Bytes) {
         self.missing_bytes -= part.len();
         self.part = part;
@@ -70,8 +71,9 @@ impl Partial {
         has_others: bool,
     ) -> Result<Option<Published>, UploadError> {
         let is_complete = self.missing_bytes == 0;
-        // An incomplete message must be charged to the upload budget, unless it is the connection's
-        // only one and has no body yet. Then its header counts as part of the read buffer.
+        // An incomplete message is charged to the upload budget. The exception is a connection's
+        // only incomplete message, while it has no body: its header counts as part of the read
+        // buffer.
         let must_keep = !is_complete && (has_others || !self.part.is_empty());
         if must_keep || self.upload.is_some() {
             let moved = Box::pin(self.move_to_upload(memory));

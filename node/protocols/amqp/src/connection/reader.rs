@@ -52,7 +52,7 @@ impl Reader {
             .await
             .map_err(|_| End::Lost)?
             .to_be_bytes();
-        // Older clients use the second form for the same version.
+        // Older clients send the second header, which also means AMQP 0-9-1.
         if [PROTOCOL_HEADER, b"AMQP\x01\x01\0\x09"].contains(&&given) {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! Keeps a connection counted against its quotas, and closes it if its user loses access or it
-//! starves other connections of memory.
+//! Keeps a connection counted against its quotas. Closes the connection if its user loses access,
+//! or if it starves other connections of memory.
 
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ async fn count_connection(
         .await
 }
 
-/// Counts a new connection against its quotas. `None` if the leader is unavailable or too old to do
-/// that.
+/// Counts a new connection against its quotas. Returns `None` if the leader is unavailable, or runs
+/// a release that cannot count connections.
 pub(super) async fn admit(vhost: &Vhost, listing: &Listing) -> Result<Option<Occupation>> {
     let mut occupied = count_connection(vhost, listing).await;
     if occupied
@@ -54,8 +54,8 @@ pub(super) async fn admit(vhost: &Vhost, listing: &Listing) -> Result<Option<Occ
     }
 }
 
-/// Renews a connection's exclusive queues, and returns once the connection must end. `None` means
-/// that a channel has ended it.
+/// Renews a connection's exclusive queues until the connection must end, and returns the reason.
+/// `None` means that a channel has already ended the connection.
 pub(super) async fn wait_until_ended(
     host: &GatewayState,
     shared: &ConnectionState,

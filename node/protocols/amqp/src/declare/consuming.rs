@@ -87,13 +87,14 @@ impl Consuming {
         }
     }
 
-    /// Whether a reject drops a message that no dead-letter exchange takes, instead of parking it.
+    /// Whether a rejected message is dropped instead of parked, when no dead-letter exchange takes
+    /// it.
     pub(crate) fn discards_rejects(&self) -> bool {
         self.on_reject.unwrap_or(self.is_amqp_queue) && !self.queue_parks
     }
 
-    /// Whether the gateway must drop a rejected message itself, by acknowledging it. That is needed
-    /// before format version 6, and for a consumer that overrides its queue.
+    /// Whether the gateway must drop a rejected message itself, by acknowledging it. The cluster
+    /// cannot do so before format version 6, or when a consumer overrides its queue's setting.
     pub(crate) fn acknowledges_rejects(&self) -> bool {
         self.on_reject == Some(true) && !self.has_dead_letter_exchange
     }

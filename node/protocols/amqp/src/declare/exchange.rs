@@ -10,7 +10,8 @@ use crate::exception::{ACCESS_REFUSED, PRECONDITION_FAILED, Result};
 use crate::limits::MIRRORED_BYTES_MAX;
 
 pub(super) const ALTERNATE: &str = "alternate-exchange";
-/// The type of the delayed message plugin. Its argument `x-delayed-type` says how it routes.
+/// The exchange type of RabbitMQ's delayed message plugin. The argument `x-delayed-type` says how
+/// such an exchange routes.
 const DELAYED: &str = "x-delayed-message";
 
 #[derive(serde::Deserialize)]
@@ -130,8 +131,8 @@ impl ExchangeSpec {
         };
         check_equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
         // Apply any new policy, and redeclare so that the user becomes an owner of the alternate
-        // exchange. Errors are ignored: a user without the grants for that may still use the
-        // exchange.
+        // exchange. Errors are ignored, because a user who may not change this exchange may still
+        // use it.
         let has_changed = reconcile::reconcile_exchange(vhost, &stored, &current)
             .await
             .unwrap_or(false);

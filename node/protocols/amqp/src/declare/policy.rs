@@ -17,7 +17,8 @@ const KEYS: &str = "consumer-timeout dead-letter-exchange dead-letter-routing-ke
 #[derive(Debug, Default)]
 pub struct Policies(Vec<(Pattern, Policy)>);
 
-/// A regular expression. The library has no look-arounds, so the common `^(?!…)` is emulated.
+/// A regular expression. `regex_lite` has no look-arounds, so the common negative lookahead
+/// `^(?!…)` is emulated with a second expression, `except`.
 #[derive(Debug)]
 struct Pattern {
     except: Option<Regex>,
@@ -146,7 +147,7 @@ impl Policy {
         .collect()
     }
 
-    /// The policy in its stored form. The pattern stands in for a missing name.
+    /// Converts the policy to its stored form. A policy without a name is named after its pattern.
     pub fn for_storage(&self) -> Self {
         let name = if self.name.is_empty() {
             &self.pattern
@@ -186,8 +187,8 @@ impl Policies {
             let invalid = |why: &dyn std::fmt::Display| format!("policy {:?}: {why}", policy.name);
             Arguments::try_from(policy.definition.clone()).map_err(|why| invalid(&why))?;
             let mut arguments = policy.arguments(false);
-            // Validate without the dead-letter routing key, whose exchange may come from the
-            // queue's own arguments.
+            // Validate without the dead-letter routing key. That key requires a dead-letter
+            // exchange, and the exchange may come from the queue's own arguments.
             arguments.0.remove("x-dead-letter-routing-key");
             settings(&arguments, true).map_err(|why| invalid(&why))?;
         }

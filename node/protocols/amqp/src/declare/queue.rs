@@ -17,7 +17,8 @@ use crate::limits::EXCLUSIVE_EXPIRY;
 
 /// The label that identifies an exclusive queue's connection.
 pub(crate) const OWNER_LABEL: &str = AMQP_EXCLUSIVE_LABEL;
-/// A redeclaration must match these arguments and the `x-quorate-` extensions.
+/// A redeclaration must repeat the queue's values for these arguments, and for the `x-quorate-`
+/// extensions.
 const COMPARED: [&str; 10] = [
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
@@ -57,8 +58,8 @@ pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Durat
         .min()
 }
 
-/// An error suffix that lists the arguments set by a policy, since the cause may be one that the
-/// client did not send.
+/// An error suffix that lists the arguments set by a policy. One of them may have caused the error,
+/// although the client did not send it.
 fn policy_note(options: &QueueOptions) -> String {
     let names: Vec<_> = options
         .labels
@@ -121,8 +122,8 @@ impl QueueSpec {
         Ok((new, options))
     }
 
-    /// Creates the queue, or checks that the existing one is equivalent. `None` if it has expired
-    /// already.
+    /// Creates the queue, or checks that the existing one is equivalent. Returns `None` if the
+    /// queue has already expired again.
     pub(crate) async fn declare(&self, vhost: &Vhost) -> Result<Option<DeclaredQueue>> {
         let topology = vhost.client.topology();
         let find = async || vhost.if_exists(topology.queue(&self.name).await);
@@ -144,8 +145,8 @@ impl QueueSpec {
                 .transpose();
         };
         self.check_redeclaration(vhost, &queue.options)?;
-        // Redeclare, which renews the queue's expiry and makes the user an owner of its dead-letter
-        // exchange. Without an expiry, errors are ignored, so that a consumer can start despite
+        // Redeclare, to renew the queue's expiry and make the user an owner of its dead-letter
+        // exchange. If the queue has no expiry, ignore errors, so that a consumer can start despite
         // missing grants or a full disk.
         if queue.options.expires.is_some() {
             vhost.check(topology.declare_queue(&self.name, new, options).await)?;

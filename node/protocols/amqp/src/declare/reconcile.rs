@@ -31,7 +31,8 @@ const FIXED: [&str; 5] = [
 /// The labels of a queue or exchange, with the arguments of `policy` replacing those of the
 /// previous policy.
 fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
-    // The labels may come from a policy in another node's file, which this node lacks.
+    // Keep the labels if no policy matches here and they name no replicated policy. They may come
+    // from a policy file that only another node has.
     if policy.is_none() && !labels.contains_key(STORED_POLICY_LABEL) {
         return labels.clone();
     }
@@ -52,7 +53,7 @@ fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
     .collect()
 }
 
-/// The arguments of the declaration and its policy together.
+/// Merges the arguments recorded in `labels`: those of the declaration and those of its policy.
 fn effective_arguments(labels: &Labels) -> Arguments {
     let named = |(name, value): (&String, &String)| {
         (
@@ -113,14 +114,14 @@ pub(super) async fn reconcile_queue(
         old_options.id_header,
         new_options.id_header,
     );
-    // Always set `ready_limit`, so that a queue created before format version 6 gets it too.
+    // Always set `ready_limit`, so that queues created before format version 6 get the option too.
     options.ready_limit = new_options.ready_limit;
     if labels == current.labels && options == *current {
         return Ok(false);
     }
-    // Update in three steps. First keep the dead-letter exchange and strategy of both policies, so
-    // that they apply while the limits change. Write the other labels last, so that the next
-    // attempt repairs a failure in between.
+    // Update in three steps. First write options with the dead-letter exchange and strategy of
+    // either policy, so that dead-lettering applies while the limits change. Then update the
+    // settings. Write the new labels last, so that the next attempt repairs a partial update.
     let mut both = options.clone();
     both.dead_letter = both.dead_letter.or_else(|| current.dead_letter.clone());
     let keeps = |(name, value): &(String, String)| {

@@ -30,8 +30,8 @@ pub(super) fn settings(
     let mut exchange = None;
     let mut key = None;
     let has_defaults = has_current_format && arguments.get("x-queue-type") == Some("quorum");
-    // AMQP requeues immediately. In the gateway, a consumer session is lost only if a node died,
-    // which is not the message's fault.
+    // AMQP requeues without backoff. Use the highest poison message limit too: a gateway loses a
+    // consumer session only when a node dies, and the message is not to blame for that.
     new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
     new.default_subscription.max_deaths = Some(DEATHS_MAX);
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);

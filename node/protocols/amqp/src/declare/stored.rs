@@ -70,8 +70,8 @@ impl Vhost {
 /// The policies cannot be read.
 pub async fn policies(client: &Client) -> Result<Vec<Policy>> {
     match client.kv().get(AMQP_POLICIES_KEY).await {
-        // Every user of the namespace may read the key, unless the server is too old to have
-        // policies.
+        // Permission is denied only by a server too old to have policies. Newer servers let every
+        // user of the namespace read the key.
         Err(error) if error.reason() == Some(&Reason::PermissionDenied) => Ok(Vec::new()),
         entry => parse(Vhost::of(client).check(entry)?.as_ref()),
     }

@@ -10,8 +10,8 @@ use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_POLICY_PREFIX};
 use super::policy::{Applied, Policies, Target};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 
-/// Records the `durable` flag, which has no effect since everything is durable. Natively created
-/// objects lack this label.
+/// The label that records AMQP's `durable` flag. The flag has no effect, since everything is
+/// durable. Natively created objects lack this label.
 pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
 /// The prefix of labels that record a policy's arguments.
 pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;

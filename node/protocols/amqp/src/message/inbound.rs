@@ -111,8 +111,8 @@ impl Published {
         ))
     }
 
-    /// Builds the routing metadata. A valid routing key becomes the subject; routing keys are also
-    /// stored in headers if the key is invalid or the message has `CC` or `BCC` keys.
+    /// Builds the routing metadata. The routing key becomes the subject if it is a valid one. If it
+    /// is not, or the message has `CC` or `BCC` keys, all routing keys are stored in headers.
     fn routing_meta(&self, headers: &FieldTable) -> Result<Meta> {
         let key = self.method.routing_key.as_str();
         let mut meta = Meta::default();
@@ -178,7 +178,8 @@ fn mirror_headers(
         .iter()
         .filter(|(name, _)| has_current_format && name == ROUTING_KEY_HEADER)
         .count();
-    // Leave room for the header that names the exchange. Routing key headers do not count.
+    // Leave room for the header that names the exchange. Routing key headers do not count against
+    // `HEADERS_MAX`.
     let limit = HEADERS_MAX - 1 + keys;
     let mut packed = Vec::new();
     for (name, value) in own {
@@ -187,8 +188,8 @@ fn mirror_headers(
             Some(value) if meta.headers.len() < limit => meta
                 .headers
                 .push((name.to_string(), value.into_owned().into())),
-            // The remaining headers are packed into one, which only bindings read. Long values are
-            // omitted, since no binding can match one.
+            // Pack the remaining headers into a single header, read only by bindings. Long values
+            // are omitted, since no binding can match a long value.
             _ => pack_header(&mut packed, name.as_str(), value.as_deref()),
         }
     }

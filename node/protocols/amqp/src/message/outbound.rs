@@ -151,7 +151,7 @@ fn native_properties(delivery: &Delivery<Bytes>) -> Vec<u8> {
 }
 
 /// Builds a table of the headers that fit in a frame, plus a count of those omitted. Only a Kafka
-/// record can exceed that.
+/// record can have headers larger than a frame.
 fn headers_within_frame<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> FieldTable {
     let mut left = HEADERS_BYTES_MAX;
     let mut omitted = 0;

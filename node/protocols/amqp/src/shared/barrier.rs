@@ -15,8 +15,8 @@ pub(crate) struct Barrier {
     last: u64,
 }
 
-/// A guard shared by the publishes that arrive between two other requests. Each holds it until the
-/// publish is stored.
+/// A guard shared by consecutive publishes, with no other request between them. Each publish holds
+/// the guard until it is stored.
 pub(crate) struct Ticket(u64, watch::Sender<BTreeSet<u64>>);
 
 impl Barrier {

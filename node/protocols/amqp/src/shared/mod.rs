@@ -44,7 +44,8 @@ pub(crate) struct ConnectionState {
     pub(crate) transaction_bytes: Arc<Semaphore>,
     /// Cancelled once the connection stops reading requests.
     pub(crate) closing: CancellationToken,
-    /// A counter of the requests that are blocked behind earlier publishes: each holds a clone.
+    /// Counts, by its reference count, the requests that are blocked behind earlier publishes. Each
+    /// such request holds a clone.
     hurried: Arc<()>,
     /// Why a channel closed the connection.
     pub(crate) failure: OnceLock<Exception>,
@@ -87,8 +88,8 @@ impl ConnectionState {
         }
     }
 
-    /// Signals that a request is blocked behind publishes. [`Self::wait_until_interrupted`] returns
-    /// at once until the result is dropped.
+    /// Signals that a request is blocked behind publishes. While the returned guard lives,
+    /// [`Self::wait_until_interrupted`] returns at once.
     pub(crate) fn interrupt_publish_waits(&self) -> Arc<()> {
         Arc::clone(&self.hurried)
     }
@@ -96,7 +97,8 @@ impl ConnectionState {
     /// Returns when a committed publish must stop waiting for a partition that is down or full. The
     /// wait is backpressure on the publisher, and must not block other requests.
     pub(crate) async fn wait_until_interrupted(self: Arc<Self>) {
-        // Never wait for STOMP, which has an encoder: its single channel serves all destinations.
+        // Return at once for STOMP (an outbox with an encoder). Its single channel serves all
+        // destinations, so waiting for one partition would block them all.
         while !self.outbox.has_encoder()
             && Arc::strong_count(&self.hurried) == 1
             && !self.closing.is_cancelled()

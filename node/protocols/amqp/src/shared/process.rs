@@ -8,8 +8,8 @@ use crate::declare::{OWNER_LABEL, Vhost};
 pub(crate) struct Process {
     node: String,
     id: String,
-    /// Serializes the deletion of stale exclusive queues, so that a connection cannot delete the
-    /// queue that another has just declared in place of one.
+    /// Serializes the deletion of stale exclusive queues. Otherwise one connection could delete a
+    /// new queue that another connection has just declared under the stale queue's name.
     releasing: tokio::sync::Mutex<()>,
 }
 

@@ -38,7 +38,8 @@ pub fn decode(buffer: &mut BytesMut, bytes_max: u32) -> Result<Option<(u16, Fram
     let kind = head.get_u8();
     let channel = head.get_u16();
     let length = head.get_u32() as usize;
-    // Some clients leave a frame's own eight bytes out of the limit, and RabbitMQ accepts that.
+    // Apply the limit to the payload only. Some clients do not count the eight bytes of framing,
+    // and RabbitMQ accepts their frames.
     if length > bytes_max as usize {
         return Err(FRAME_ERROR.with(format!(
             "frame_too_large: {length} bytes, at most {bytes_max}"

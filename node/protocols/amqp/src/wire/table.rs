@@ -14,7 +14,8 @@ pub fn parse(encoded: &[u8]) -> Option<FieldTable> {
         .filter(has_valid_names)
 }
 
-/// The protocol forbids NUL in short strings. The library reads it, but refuses to write it.
+/// Whether no name in the table contains NUL, at any depth. AMQP forbids NUL in short strings, and
+/// `amq-protocol` reads such names but refuses to write them.
 fn has_valid_names(table: &FieldTable) -> bool {
     fn is_valid(value: &AMQPValue) -> bool {
         value.as_field_table().is_none_or(has_valid_names)

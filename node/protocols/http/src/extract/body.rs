@@ -27,7 +27,8 @@ const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// The body size limit for publishes, which fits the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// Bounds the total bytes parsed, since each rewritten number causes another pass.
+/// Limits the total bytes parsed for one body. Each integer written as `1.0` is rewritten to `1`,
+/// and the body is then parsed again.
 const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A body of at most `MAX` bytes, with its request's headers.
@@ -167,8 +168,8 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).or_else(|_| parse_with_field_paths(bytes))
 }
 
-/// Parses a type that borrows from the body. It must have no integers, since `1.0` is not rewritten
-/// to `1`.
+/// Parses a type that borrows from the body. The type must have no integer fields, because this
+/// parser does not rewrite `1.0` to `1`.
 pub fn parse_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
     let mut json = serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() {

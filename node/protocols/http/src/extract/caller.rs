@@ -29,7 +29,8 @@ pub struct Caller {
     pub context: Context,
     pub credentials: Credentials,
     pub origin: OriginalRequest,
-    /// Whether the request runs in its message key's partition, although it names no partition.
+    /// Whether the request named no partition, and was routed to the partition of its message's
+    /// key.
     pub is_entered_by_key: bool,
     connection: Option<ConnectionId>,
 }
@@ -55,7 +56,8 @@ impl FromRequestParts<Node> for Caller {
         let namespace = query
             .find(|(name, _)| name == "namespace")
             .map(|(_, value)| value.into_owned());
-        // An unset shell variable must not select the default namespace.
+        // Reject an empty name. It may come from an unset shell variable, and must not select the
+        // default namespace.
         if namespace.as_ref().is_some_and(String::is_empty) {
             return Err(Problem::field("namespace", "must not be empty"));
         }
@@ -94,7 +96,7 @@ impl Caller {
         Ok(self.connection.map_or(Ok(Vec::new()), count)?)
     }
 
-    /// Like [`Self::count_connection`], for a request that may not wait.
+    /// Like [`Self::count_connection`], but counts the request only if `waits` is true.
     pub fn count_connection_if(&self, waits: bool) -> Result<Vec<Share>> {
         if waits {
             self.count_connection()

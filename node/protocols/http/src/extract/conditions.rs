@@ -58,7 +58,8 @@ pub fn tags<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<Vec<&'a str
 pub struct Tag {
     /// The revision or version; 0 for `*`.
     pub number: u64,
-    /// Part of a queue's ETag, because revisions restart when a queue is recreated.
+    /// The queue's creation time. It is part of the ETag, because revisions restart when a queue is
+    /// recreated.
     pub created_at_ms: Option<u64>,
 }
 

@@ -115,8 +115,8 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
     })
 }
 
-/// The error for a header that is not UTF-8. Python and Node.js send Latin-1, but accepting it
-/// would give one key or tenant two encodings.
+/// The error for a header that is not UTF-8. Python and Node.js send Latin-1. Accepting Latin-1 too
+/// would give the same key or tenant two encodings.
 fn not_utf8_error(header: &str) -> Problem {
     let action = "send UTF-8 bytes, a key as Quorate-Key-Base64, or the message in a JSON batch";
     Problem::field(header, "is not valid UTF-8").action(action)

@@ -41,8 +41,9 @@ pub fn of(node: &Node, route: &str, request: &Request, target: &Target) -> Optio
         .service
         .partition_of_key(namespace, &queue, &message.key)?;
     let entry = Target::Namespace(bind(namespace, partition));
-    // A request is forwarded at most once. If a node that did not know the queue has already
-    // forwarded it to partition 0, use the key's partition only if this node leads that too.
+    // A request is forwarded at most once. A node that did not know the queue may already have
+    // forwarded this one to partition 0. In that case, use the key's partition only if this node
+    // leads it.
     let connection = request.extensions().get::<Connection>();
     let is_unreachable = connection.is_some_and(|it| it.is_forwarded)
         && node.is_follower(node.service.shard_for(&entry));

@@ -122,8 +122,8 @@ impl Gate {
                 .clone()
                 .run(Request::from_parts(head.clone(), Body::empty()))
                 .await;
-            // Use the local response unless it is `NotLeader`. That includes credentials that this
-            // node does not know, since only the leader can reject them as invalid.
+            // Use the local response unless it is `NotLeader`. Credentials that this node does not
+            // know also yield `NotLeader`, since only the leader may reject them.
             if response.extensions().get() != Some(&Reason::NotLeader) {
                 return Ok(response);
             }
@@ -138,8 +138,8 @@ impl Gate {
         }
     }
 
-    /// Checks the request's host and origin. A forwarded request is skipped, because the follower
-    /// has checked it against the client's own connection.
+    /// Checks the request's host and origin. Forwarded requests are exempt, because the follower
+    /// that the client connected to has already checked them.
     fn check_access(&self, request: &Request) -> Result<()> {
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(|connection| connection.is_forwarded) {
@@ -156,8 +156,8 @@ impl Gate {
     }
 }
 
-/// Turns an error into a server-sent event, because `EventSource` reconnects when a stream ends,
-/// but never after an error status.
+/// Turns an error into a server-sent event. A browser's `EventSource` reconnects when a stream
+/// ends, but never after an error status.
 async fn error_as_event(problem: Response) -> Response {
     let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX)
         .await

@@ -30,9 +30,9 @@ pub fn cors(origins: &[String]) -> Option<CorsLayer> {
     (!origins.is_empty()).then_some(layer)
 }
 
-/// Prevents DNS rebinding, where a site points its own name at this node and becomes same-origin.
-/// The site has no credentials, so only a cluster without users is at risk. A node that is not on
-/// loopback is checked only if its host names are configured.
+/// Checks the `Host` header to prevent DNS rebinding, where a web site points its own name at this
+/// node. Such a site has no credentials, so only a cluster without users is at risk. Unless the
+/// port is on loopback, the check applies only if host names are configured.
 pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
     let hosts = &port.settings.hosts;
     let Some(host) = headers

@@ -37,7 +37,8 @@ impl Serialize for Headers {
     fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
         let mut by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for Header { name, value } in &self.0 {
-            // A name that already ends in the suffix is encoded too, or it would be ambiguous.
+            // If the name already ends in the Base64 suffix, encode even a text value. Otherwise a
+            // reader would mistake the text for Base64.
             let (name, value) = match std::str::from_utf8(value) {
                 Ok(text) if !name.ends_with(BASE64) => (name.clone(), text.to_owned()),
                 _ => (format!("{name}{BASE64}"), STANDARD.encode(value)),
@@ -65,8 +66,8 @@ impl<'de> Deserialize<'de> for Headers {
                 if headers.len() == HEADERS_PARSED_MAX {
                     return Err(D::Error::custom("has too many values"));
                 }
-                // Count the name once per value, since each gets a copy. The exact limit is checked
-                // on publish.
+                // Count the name once per value, since each value is stored with a copy of the
+                // name. The exact limit is checked on publish.
                 name_bytes += name.len();
                 if name_bytes > HEADER_BYTES_MAX + OWN_HEADER_BYTES_MAX {
                     return Err(D::Error::custom(format!(
@@ -83,8 +84,8 @@ impl<'de> Deserialize<'de> for Headers {
     }
 }
 
-/// The values of one header. It parses [`HeaderValues`] by hand, because an untagged enum would
-/// buffer the input.
+/// The values of one header. This type parses the [`HeaderValues`] format by hand, because serde
+/// would buffer the input of an untagged enum.
 struct Values(Vec<String>);
 
 impl<'de> Deserialize<'de> for Values {

@@ -27,8 +27,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Rejects a lease from another partition, since positions and tokens are unique only within
-    /// one.
+    /// Rejects a lease from another partition. Positions and tokens are unique only within a
+    /// partition.
     pub fn check_partition(&self, partition: u32) -> Result<()> {
         if self.partition.unwrap_or(0) == partition {
             return Ok(());

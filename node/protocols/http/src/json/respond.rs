@@ -63,7 +63,7 @@ pub fn with_permit(content_type: &'static str, bytes: Bytes, permit: Option<Perm
     if bytes.len() <= SHORT_BYTES_MAX {
         return (head, bytes).into_response();
     }
-    // Streamed in chunks, because the server takes the next one only when the client keeps up.
+    // Stream the body in chunks. The server then takes each chunk only as fast as the client reads.
     let bytes = Bytes::from_owner(Reserved {
         bytes,
         _permit: permit,

@@ -274,7 +274,8 @@ impl Runs {
         }
     }
 
-    /// The reverse of [`Self::of`].
+    /// Converts the JSON form back to a page of runs and the counts by state: the reverse of
+    /// [`Self::of`].
     pub fn into_listed(self) -> Result<Listed> {
         let parse = |text: &str| text.parse::<Cursor>().map_err(Problem::internal);
         let with_cursor = |run: Run| Ok((parse(run.cursor.as_deref().unwrap_or_default())?, run));

@@ -101,7 +101,8 @@ pub struct Retain {
 /// A subscription's settings in the state machine's types.
 pub type Delivery = (Settings, Option<command::Filter>, command::Forward);
 
-/// Declares a struct with a subscription's settings. `serde(flatten)` would accept unknown fields.
+/// Declares a struct with a subscription's settings plus its own fields. A macro is needed because
+/// `serde(flatten)` would accept unknown fields.
 macro_rules! with_delivery {
     ($(#[$doc:meta])* struct $name:ident { $($own:tt)* }) => {
         $(#[$doc])*

@@ -41,7 +41,8 @@ pub struct Stats {
     pub in_transit: Option<u64>,
 }
 
-/// Converts between the JSON and the service's type, which has a few more fields.
+/// Converts between the JSON `Stats` and the service's `stats::Stats`. The service's type has a few
+/// more fields.
 macro_rules! convert {
     ($($field:ident),+) => {
         impl From<stats::Stats> for Stats {

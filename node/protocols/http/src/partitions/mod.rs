@@ -1,8 +1,8 @@
-//! Describes requests for a partitioned queue as [`Question`]s, which the service puts to each
+//! Describes requests for a partitioned queue as [`Question`]s, which the service sends to each
 //! partition.
 //!
 //! A request without `?partition=` arrives at the leader of partition 0, where the service rejects
-//! it with `PARTITION_REQUIRED`. Only then does its handler build a question, so an unpartitioned
+//! it with `PARTITION_REQUIRED`. Only then does the handler build a question, so an unpartitioned
 //! queue has no overhead.
 
 pub mod ready;
@@ -40,8 +40,8 @@ pub fn routes() -> Router<Node> {
 
 impl Caller {
     /// Builds a per-partition request on the caller's behalf. If this node leads the partition,
-    /// `answer` runs with the caller admitted to it. Otherwise `forward` gets a copy of the
-    /// caller's request to send to the leader.
+    /// `answer` runs locally, with the caller admitted to that partition. Otherwise `forward` gets
+    /// a copy of the caller's request to send to the leader.
     pub fn question<I, T, A, F>(
         &self,
         effect: Effect,
@@ -77,8 +77,8 @@ impl Caller {
         Question::new(self.service(), namespace, effect, answer_here, send)
     }
 
-    /// Builds a question that forwards the caller's own request to other leaders, with `body` as
-    /// its body.
+    /// Builds a per-partition request. `answer` serves the partitions that this node leads, and
+    /// other leaders get the caller's own request with `body` as its body.
     pub fn forwarding_question<T, A>(
         &self,
         body: Bytes,

@@ -12,8 +12,8 @@ use crate::extract::{Caller, Path, Query};
 use crate::forward::{LeaderRequest, escape};
 use crate::problem::Result;
 
-/// The minimum interval for polling a leader whose older release cannot wait for a message. With
-/// many partitions it is 1 ms per partition.
+/// A leader on an older release cannot wait for a message, so it is polled. This is the minimum
+/// polling interval. With many partitions, the interval grows to 1 ms per partition.
 const INTERVAL_MS_MIN: u32 = 25;
 
 pub fn question(

@@ -32,7 +32,8 @@ pub async fn locate(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// How many partitions a request must consider; 0 if it names one, or the workflow has none.
+/// How many partitions must be searched for a workflow run. 0 means that the request names a
+/// partition, or that the workflow is not partitioned.
 pub async fn partitions(caller: &Caller, workflow: &str) -> Result<u32> {
     let service = caller.service();
     // This checks the permission, and makes sure that the local state is current.

@@ -76,7 +76,8 @@ pub async fn to_confluent_response(response: Response) -> Response {
     }
     let bytes = axum::body::to_bytes(body, SHORT_BYTES_MAX).await;
     let problem: Value = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
-    // Clients take a 404 for a missing subject, and a 409 for an incompatible schema.
+    // Avoid 404 and 409 for general errors. Clients read 404 as a missing subject, and 409 as an
+    // incompatible schema.
     if [StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&head.status) {
         head.status = StatusCode::UNPROCESSABLE_ENTITY;
     }

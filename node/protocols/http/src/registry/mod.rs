@@ -70,7 +70,8 @@ pub fn routes() -> Router<Node> {
         ("/config/{subject}", config()),
         ("/mode", mode()),
         ("/mode/{subject}", mode()),
-        // Python's serializers ask for associations first, and accept only a 404.
+        // Answer unknown routes with a 404. Python's serializers first call the unsupported
+        // associations route, and tolerate no other error.
         ("/{*rest}", any(async || Error::new(404, "no such route"))),
     ];
     all.into_iter()

@@ -59,7 +59,8 @@ pub(super) async fn versions(caller: Caller, params: Params) -> Result<Response>
 pub(super) struct Encoded {
     /// The message body, in Base64.
     body: String,
-    /// The body's queue, whose `schema_id` applies if it has one.
+    /// The queue that the body came from. If the queue has a `schema_id`, that schema decodes the
+    /// body.
     #[serde(default)]
     queue: String,
 }

@@ -215,8 +215,8 @@ fn event_to_message(
     if required("specversion")? != "1.0" {
         return Err(Problem::field("specversion", "must be 1.0"));
     }
-    // Spaces in the source are escaped, as in a URI reference, so the first space separates it from
-    // the id.
+    // Escape spaces in the source, as in a URI reference. The first space in the message id then
+    // separates the event's source from its id.
     let mut id = format!(
         "{} {}",
         required("source")?.replace(' ', "%20"),

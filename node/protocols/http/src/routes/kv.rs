@@ -124,7 +124,7 @@ async fn delete_keys(
     caller: Caller,
     Query(Prefix { prefix }): Query<Prefix>,
 ) -> Result<Json<Deleted>> {
-    // An unset shell variable must not delete everything.
+    // Reject an empty prefix. It may come from an unset shell variable, and would delete every key.
     if prefix.is_empty() {
         return Err(Problem::field("prefix", "must not be empty"));
     }
@@ -303,8 +303,8 @@ async fn write_if_match(
         .service()
         .keys(&caller.context, std::slice::from_ref(&put.key))
         .await?;
-    // If the key is absent, require version `u64::MAX`, which never matches. A retry with an
-    // idempotency key still gets its first result.
+    // If the key is absent, require version `u64::MAX`, which never matches. Sending the write
+    // anyway lets a retry with an idempotency key get its original result.
     write_at_version(
         caller,
         headers,
@@ -315,7 +315,8 @@ async fn write_if_match(
     .await
 }
 
-/// `condition` represents the request's precondition in the idempotency fingerprint.
+/// Writes or deletes a key, requiring `version` if one is given. `condition` stands for the
+/// request's precondition in the idempotency fingerprint.
 async fn write_at_version(
     caller: &Caller,
     headers: &HeaderMap,

@@ -242,7 +242,7 @@ async fn position_at(caller: &Caller, queue: &str, time: Option<Time>) -> Result
         .read_page(&caller.context, queue, &start, 1)
         .await
     {
-        // The time is in the future.
+        // The read refuses a start time in the future, so no message can match.
         Err(QueryError::Refused(Refusal::Invalid { field: "start", .. })) => Ok(Some(u64::MAX)),
         page => Ok(Some(page?.from.max(1))),
     }
@@ -317,8 +317,8 @@ async fn show_message(
             )
         }));
     }
-    // Read the message last, so that the request never waits while holding memory that the send
-    // budget does not cover.
+    // Read the message last. The send budget does not cover it yet, so the request must not wait
+    // for anything else while holding it.
     let stored = read_stored(&caller, &queue, position).await?;
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();

@@ -95,7 +95,8 @@ async fn parked_reasons(
     })
 }
 
-/// Rejects `null`, which is more likely a bug in a script than a request to select everything.
+/// Deserializes an optional field, but rejects an explicit `null`. A `null` is more likely a bug in
+/// a script than a request to select everything.
 fn reject_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
@@ -225,7 +226,7 @@ async fn discard(
 }
 
 fn to_selector(given: &UnparkRequest) -> Result<Selector> {
-    // The state machine would treat these values as "no condition".
+    // Reject position 0 and an empty subject. The state machine would treat them as "no condition".
     if given.from_position == Some(0) || given.to_position == Some(0) {
         return Err(Problem::field("position", "must be at least 1"));
     }

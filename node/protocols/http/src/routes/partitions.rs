@@ -123,8 +123,8 @@ where
     }
 }
 
-/// Adds partitions to the caller's namespace through the leader of shard 0. Fails with `refusal` if
-/// the caller lacks the permission.
+/// Adds partitions to the caller's namespace through the leader of shard 0. If the caller lacks the
+/// permission, fails with the given `refusal`.
 async fn extend_namespace(
     caller: &Caller,
     refusal: Problem,

@@ -25,8 +25,8 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![publish, publish_routed];
 
-/// The media type of a batch publish. A batch cannot be recognized by its JSON keys, because a raw
-/// body may have any.
+/// The media type of a batch publish. A batch cannot be recognized by its JSON keys, because a
+/// single message's raw body may have the same keys.
 const BATCH: &str = "application/vnd.quorate.batch+json";
 
 /// Up to 1024 messages that are stored together or not at all.
@@ -82,7 +82,8 @@ pub struct Placement {
     duplicate: bool,
 }
 
-/// One placement per message. `first` is the index of the batch's first message.
+/// Expands a batch's position ranges to one `Placement` per message. `first` is the index of the
+/// batch's first message.
 pub fn placements(
     Placed {
         queue, positions, ..
@@ -140,8 +141,8 @@ async fn store(
         .into_iter()
         .chain(encoded.iter().map(AsRef::as_ref));
     let once = idempotency(caller, headers, parts)?;
-    // Add the trace context only after computing the idempotency fingerprint, because a retry has a
-    // different one.
+    // Add the trace context only after computing the idempotency fingerprint, because a retry
+    // carries a different trace context.
     for (mut message, encoded) in messages.into_iter().zip(&mut encoded) {
         if raw_message::add_trace_context(headers, &mut message) {
             *encoded = encode(&message);

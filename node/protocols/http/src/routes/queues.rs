@@ -51,7 +51,7 @@ async fn queue_response(
     let tag = etag(format!("{}-{}", queue.revision, queue.created_at_ms));
     let partitions = match queue.partitions {
         count @ 1.. if caller.partition().is_none() => count,
-        // The queue may become partitioned between the two reads.
+        // `describe` reads the queue again, and may find that it has been partitioned meanwhile.
         _ => match Outcome::of(describe(caller, queue).await)? {
             Outcome::Done(queue) => return Ok((tag, Json(queue)).into_response()),
             Outcome::Partitioned(count) => count,

@@ -110,8 +110,8 @@ async fn read_page(
     let mut all = MessagePage::default();
     let mut bytes = 0;
     for _ in 0..READS_MAX {
-        // Many requests can wait here at once, so the pages read so far count against the send
-        // budget.
+        // Charge the pages read so far to the send budget, since many requests can wait here at
+        // once.
         let _earlier = respond::reserve(caller.service(), &caller.context, bytes)?;
         let left = count - all.messages.len() as u64;
         let part = caller

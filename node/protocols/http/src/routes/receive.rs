@@ -362,14 +362,16 @@ async fn settle_locally(
     Ok(results.collect())
 }
 
-/// Sends each partition its settlements as the client wrote them.
+/// Sends each settlement to its lease's partition. `as_given` holds the client's original JSON for
+/// each of `all`.
 async fn settle_by_partition(
     caller: &Caller,
     source: (String, String),
     all: Vec<Settlement>,
     as_given: Vec<Box<RawValue>>,
 ) -> Result<Vec<SettleResult>> {
-    // An invalid settlement fails the request before any partition acts.
+    // Validate all settlements first, so that an invalid one fails the request before any partition
+    // acts.
     all.iter().try_for_each(|one| one.range().map(drop))?;
     let answer = move |caller: Caller, group: Vec<Box<RawValue>>| {
         let source = source.clone();

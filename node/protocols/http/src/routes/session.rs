@@ -20,7 +20,7 @@ use crate::route::{Route, routes};
 pub const ROUTES: &[Route] = routes![who_am_i, log_in, log_out];
 
 const LIFETIME_SECONDS: u64 = 12 * 60 * 60;
-/// Browsers silently drop a larger cookie.
+/// The largest cookie that is set. Browsers silently drop larger ones.
 const COOKIE_BYTES_MAX: usize = 4000;
 
 #[derive(Serialize)]
@@ -59,7 +59,8 @@ async fn who_am_i(caller: Caller) -> Result<Json<Identity>> {
     }))
 }
 
-/// The session cookie has no `Path`, so it applies to `/v1` under any prefix that a proxy adds.
+/// Builds the `Set-Cookie` header of a session. The cookie has no `Path`, so it applies to `/v1`
+/// under any prefix that a proxy adds.
 fn set_cookie_header(
     caller: &Caller,
     headers: &HeaderMap,

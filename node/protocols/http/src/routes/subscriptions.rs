@@ -78,7 +78,7 @@ struct PartitionStats {
 }
 
 impl Subscription {
-    /// The subscription's name, and its part of a sum over partitions.
+    /// The subscription's name and statistics, in the form used to sum them over partitions.
     pub fn named_stats(&self) -> (String, stats::Stats) {
         let stats = stats::Stats {
             expired: self.expired,

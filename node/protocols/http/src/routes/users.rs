@@ -263,8 +263,8 @@ async fn update_user(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Rejects a revocation that matches no grant, which would otherwise report success and change
-/// nothing.
+/// Rejects a revocation that matches no grant. Such a request would otherwise report success and
+/// change nothing.
 fn check_grants_exist(info: &UserInfo, revoked: &[command::Grant]) -> Result<()> {
     let is_held = |less: &&command::Grant| {
         info.user.grants.iter().any(|held| {

@@ -210,7 +210,8 @@ async fn start_run(
         }
         count => count?,
     };
-    // Only the run's own partition can report a duplicate.
+    // Send the start to the run's own partition, since only that partition can detect a duplicate
+    // run.
     let partition = (count > 0)
         .then(|| of_message(&run.key, &run.id, count))
         .flatten();
@@ -224,8 +225,8 @@ async fn start_run(
     .await
 }
 
-/// Publishes the message that starts a run or, given an `address`, a signal, cancel or resume for
-/// it.
+/// Publishes the message that starts a workflow run. With an `address`, the message signals,
+/// cancels or resumes the run instead.
 async fn send(
     caller: Caller,
     run: RunName,
@@ -402,8 +403,8 @@ struct CancelQuery {
     force: Option<bool>,
 }
 
-/// A body that accepts no fields. Options are query parameters, so one sent in the body must be
-/// rejected instead of ignored.
+/// A request body that accepts no fields. Options are query parameters, so an option sent in the
+/// body must be rejected instead of ignored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NoBody {}

@@ -37,8 +37,8 @@ pub(crate) struct Caller {
     pub(crate) usage: Mutex<Usage>,
     /// Budget permits, held until the response is written.
     pub(crate) permits: Mutex<Vec<Permit>>,
-    /// Set if this request (AddOffsetsToTxn) announced offsets for a transaction. The connection
-    /// then waits for them to arrive.
+    /// Set if this request (`AddOffsetsToTxn`) announced offsets for a transaction. The connection
+    /// is closed if the offsets do not arrive in time.
     pub(crate) announcement: Mutex<Option<Announcement>>,
     closes: AtomicBool,
 }
@@ -65,8 +65,8 @@ impl Caller {
         &self.gateway.service
     }
 
-    /// Closes the connection instead of responding, for an error that the response has no field
-    /// for.
+    /// Closes the connection instead of responding. Use it when the response has no field for the
+    /// error.
     pub(crate) fn close(&self) {
         self.closes.store(true, Ordering::Relaxed);
     }
@@ -83,8 +83,8 @@ impl Caller {
             .await?)
     }
 
-    /// Admits a request to the namespace's home shard (that of partition 0), whose state may still
-    /// lag.
+    /// Admits a request to the namespace's home shard, the shard of partition 0. The local state of
+    /// that shard may still lag.
     pub(crate) async fn admit(&self) -> Result<Context, Fault> {
         self.charge_steps(ADMISSION_STEPS).await?;
         Ok(self
@@ -93,7 +93,7 @@ impl Caller {
             .await?)
     }
 
-    /// Like [`Self::admit`], but waits until all previously confirmed entries are applied.
+    /// Like [`Self::admit`], but also waits until the shard has applied all committed entries.
     pub(crate) async fn admit_caught_up(&self) -> Result<Context, Fault> {
         let context = self.admit().await?;
         self.catch_up(&context).await?;
@@ -109,8 +109,8 @@ impl Caller {
         Ok(())
     }
 
-    /// A context for reading this node's replica of a partition, which may lag. It checks no
-    /// permission.
+    /// A context for reading this node's replica of a partition. The replica may lag, and no
+    /// permission is checked.
     pub(crate) fn replica(&self, partition: i32) -> Result<Context, Fault> {
         let partition = u32::try_from(partition)
             .ok()
@@ -126,8 +126,8 @@ impl Caller {
             .shard_for(&Target::Namespace(self.login.namespace.clone()))
     }
 
-    /// Creates the lookup for a request's partitions. With `catches_up`, reads in them are
-    /// linearizable.
+    /// Creates the lookup for a request's partitions. With `catches_up`, reads of those partitions
+    /// are linearizable.
     pub(crate) fn partitions(&self, catches_up: bool) -> Partitions<'_> {
         Partitions {
             caller: self,
@@ -151,7 +151,8 @@ pub(crate) struct Partitions<'a> {
 }
 
 impl Partitions<'_> {
-    /// [`Self::find`] for costly work. Fails if the request names the same partition twice.
+    /// Like [`Self::find`], but fails if the request names the same partition twice. Use it before
+    /// costly work.
     pub(crate) async fn find_once(
         &mut self,
         topic: &str,
@@ -228,8 +229,8 @@ pub(crate) fn permit(context: &Context, permission: Permission, topic: &str) -> 
     )?)
 }
 
-/// Checks that the caller has one of some permissions on a key, which stands for a group or
-/// transactional id.
+/// Checks that the caller has one of the permissions `any_of` on a KV key. The key stands for a
+/// consumer group or a transactional id.
 pub(crate) fn permit_key(
     context: &Context,
     any_of: &[Permission],

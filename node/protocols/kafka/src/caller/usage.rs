@@ -20,7 +20,8 @@ use crate::limits::{
     THROTTLE_MAX,
 };
 
-/// The work units (steps) charged for changing one object. With its admission, a change costs 16.
+/// The work units (steps) charged for changing one object. Together with admitting the request, a
+/// change costs 16 steps.
 const CHANGE_STEPS: usize = 11;
 /// Before work of at least this many steps (work units), a handler yields to other tasks.
 const LONG_STEPS: usize = 64;
@@ -33,7 +34,8 @@ pub(crate) struct Usage {
     steps: usize,
     /// Hashes of the objects that the request has changed.
     changed: BTreeSet<u128>,
-    /// The home shard, once it has applied all entries committed before the request arrived.
+    /// The namespace's home shard. Set once that shard has applied all entries committed before the
+    /// request arrived.
     pub(crate) current_shard: Option<u32>,
     began: Option<Instant>,
     response_bytes: usize,
@@ -41,7 +43,8 @@ pub(crate) struct Usage {
     covered_bytes: usize,
     /// Memory permits for the response, held until it is written.
     pub(crate) memory: Vec<Permit>,
-    /// The permit for the decoded request and its size, unless the request is small.
+    /// The memory permit for the decoded request, and the permit's size. `None` for a small
+    /// request.
     pub(crate) request: Option<(Permit, usize)>,
     /// How long the connection stops reading after this request.
     pub(crate) pause: Duration,
@@ -120,7 +123,8 @@ impl Caller {
         Ok(())
     }
 
-    /// Runs the encoder. It cannot yield, so a large response is encoded on a separate thread.
+    /// Runs `work`, which encodes the response. Encoding cannot yield, so a large response is
+    /// encoded on a separate thread.
     pub(crate) async fn encode(
         &self,
         work: Box<dyn FnOnce() -> Option<Response> + Send>,
@@ -145,8 +149,8 @@ impl Caller {
         self.reserve(bytes.saturating_sub(reserved))
     }
 
-    /// Charges steps and memory for topics, given with their partition counts. Each partition may
-    /// repeat the topic's name.
+    /// Charges work and response memory for topics, each given with its partition count. The
+    /// response may repeat a topic's name for each partition.
     pub(crate) async fn charge_partitions(&self, topics: Vec<(&str, usize)>) -> Result<(), Fault> {
         self.charge_steps(topics.iter().map(|(_, count)| count.max(&1)).sum())
             .await?;
@@ -158,8 +162,8 @@ impl Caller {
         )
     }
 
-    /// Moves the request to the budget for waiting requests, so that it does not keep others from
-    /// being read. Returns false if that budget is exhausted.
+    /// Moves the request's memory to the budget for waiting requests, so that other requests can
+    /// still be read. Returns false if the budget for waiting requests is exhausted.
     pub(crate) fn move_to_waiting_budget(&self) -> bool {
         let mut usage = self.usage.lock();
         let Some((permit, bytes)) = &mut usage.request else {

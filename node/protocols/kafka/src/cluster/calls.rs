@@ -56,7 +56,8 @@ pub(crate) enum Kind {
     Widen(Widen),
     #[prost(message, tag = "16")]
     Marks(Marks),
-    /// Asks for the start and end offsets of these partitions. Returns them filled in.
+    /// Asks for the start and end offsets of these partitions. The response is the same list, with
+    /// the offsets filled in.
     #[prost(message, tag = "17")]
     Ends(Ends),
     /// Reports transactions that are open in a partition, for their coordinator to resolve.
@@ -108,7 +109,8 @@ pub(crate) struct Answer {
 }
 
 impl Call {
-    /// A call on behalf of a client, which the other node authenticates again.
+    /// Creates a call on behalf of a client. It carries the client's credentials, which the
+    /// receiving node checks again.
     pub(crate) fn new(login: &Login, kind: Kind) -> Self {
         let (user, secret, scram_key) = match &login.credentials {
             Credentials::None | Credentials::Unreadable => (None, None, None),

@@ -25,7 +25,8 @@ use crate::state::offsets::End;
 use crate::state::topics::Topic;
 use calls::{Answer, Call, Ends, Kind, Marks, Names, Topics, Widen};
 
-/// If the home shard's leader takes longer than this, stale metadata is served.
+/// How long to wait for the topic list from the leader of the namespace's home shard. After that,
+/// stale metadata is served.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const STALE_LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -91,7 +92,8 @@ fn leader_question<I: Clone + Send + 'static>(
 fn to_fault(error: GatewayError, call: &Call) -> Fault {
     match error {
         GatewayError::NoLeader => Fault::new(Code::NotLeaderOrFollower, "there is no leader"),
-        // A forwarded request may already have taken effect, which would make a retry fail.
+        // Report a timeout for a forwarded request, since its outcome is unknown. If it has already
+        // taken effect, a retry would fail.
         GatewayError::Unanswered { why, .. } if matches!(call.kind, Some(Kind::Request(_))) => {
             Fault::new(Code::RequestTimedOut, why)
         }
@@ -146,11 +148,11 @@ pub(crate) async fn grow_namespace(
         .map(drop)
 }
 
-/// Lists the named topics of the caller's namespace, or all of them, and whether the list is
-/// current. It is not filtered by the caller's permissions.
+/// Lists the named topics of the caller's namespace, or all of them. Also returns whether the list
+/// is current. The list is not filtered by the caller's permissions.
 ///
-/// Without a leader, any replica of the home shard responds. Otherwise a consumer would mistake a
-/// missing topic for a subscription change, and make its group rebalance.
+/// If the home shard has no leader, any of its replicas responds. Otherwise a consumer would
+/// mistake a missing topic for a subscription change, and make its group rebalance.
 pub(crate) async fn list(
     caller: &Caller,
     names: Option<Vec<String>>,

@@ -123,7 +123,8 @@ pub(crate) fn read_head(mut frame: Bytes, caller: &mut Caller) -> Option<(Head, 
     let key = ApiKey::try_from(number(0)?).ok()?;
     let version = number(2)?;
     if find_route(key, version).is_none() && key != ApiKey::ApiVersions {
-        // Log only once per request type, because such a client retries immediately.
+        // Log only once per request type, because a client that is disconnected here retries at
+        // once.
         if caller.gateway.unsupported.lock().insert(key as i16) {
             tracing::warn!(
                 "closing a Kafka connection: version {version} of {key:?} is not supported"
@@ -169,7 +170,8 @@ pub(crate) async fn handle(
             .chain(HANDLED)
             .map(listed)
             .collect();
-        // A newer client learns the supported versions from a response in the oldest format.
+        // If the client's `ApiVersions` version is too new, respond in version 0. The client can
+        // still read the supported versions from that response.
         let (version, error_code) = find_route(head.key, head.version)
             .map_or((0, Code::UnsupportedVersion.code()), |_| (head.version, 0));
         return Head { version, ..head }.respond(&build!(ApiVersionsResponse {
@@ -182,8 +184,8 @@ pub(crate) async fn handle(
         Route::Home => Some(caller.home_shard()),
         Route::First => Some(FIRST),
     };
-    // If forwarding fails, the local handler reports that this node is not the leader, in its own
-    // response format.
+    // If forwarding fails, fall through to the local handler. It reports that this node is not the
+    // leader, in the response format of this request type.
     if let Some((shard, frame)) = shard.zip(frame)
         && let Ok(answer) = cluster::forward(caller, shard, frame).await
     {
@@ -195,8 +197,8 @@ pub(crate) async fn handle(
     charge_response(caller, response.frame)
 }
 
-/// Charges a response to the budget. Returns `None`, which closes the connection, if the namespace
-/// has too many unread responses.
+/// Charges a response to the memory budget. Returns `None` if the namespace has too many unread
+/// responses, and the connection is then closed.
 fn charge_response(caller: &Caller, frame: Bytes) -> Option<Response> {
     let permits = std::mem::take(&mut *caller.permits.lock());
     if permits.is_empty() {

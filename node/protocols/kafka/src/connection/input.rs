@@ -29,8 +29,8 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// Waits for `duration`, and returns whether the client has closed the connection. Data that it
-    /// sent before closing can still be read.
+    /// Waits for `duration`, and returns whether the client has closed the connection. Data that
+    /// the client sent before closing can still be read.
     pub(super) async fn pause(&mut self, duration: Duration, budget: &Share) -> bool {
         let deadline = Instant::now() + duration;
         let is_closed = timeout_at(deadline, self.read_ahead_to_eof(budget))

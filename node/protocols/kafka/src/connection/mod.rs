@@ -91,8 +91,9 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, accepted: KafkaConnection,
 async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) {
     let mut is_open = true;
     while let Some((response, _busy)) = pending.recv().await {
-        // Await the response even after a close. The write is proposed to Raft only if awaited, and
-        // an `acks=0` producer may have disconnected already.
+        // Await the response even if the connection is closed. A Produce request is proposed to
+        // Raft only when its response is awaited, and an `acks=0` producer may already have
+        // disconnected.
         let Some(response) = response.await.filter(|_| is_open) else {
             is_open = false;
             pending.close();
@@ -180,8 +181,8 @@ impl Connection {
         if head.key == ApiKey::Produce {
             return produce::start(caller, &self.unconfirmed, head, &body).await;
         }
-        // Skip Metadata requests of a client that has disconnected. Writing the response would
-        // fail, and lose the `acks=0` records that follow.
+        // Skip Metadata requests from a client that has disconnected. Writing the response would
+        // fail and end the connection, losing any `acks=0` records that are still unread.
         if head.key == ApiKey::Metadata && self.peer.is_gone.load(Ordering::Relaxed) {
             return Some(std::future::ready(Some(Response::default())).boxed());
         }

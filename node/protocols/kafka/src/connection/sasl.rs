@@ -30,7 +30,8 @@ use crate::state::connection::Login;
 use crate::wire::text;
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
-/// How many times a lagging node retries the lookup of a user that the leader already knows.
+/// How many times this node retries a login that shard 0's leader has accepted. The local replica
+/// may not know the user yet.
 const LAG_ATTEMPTS: u32 = 20;
 
 enum Step {
@@ -43,7 +44,8 @@ enum Step {
 
 pub(super) struct Authentication {
     login: Arc<Login>,
-    /// Once authenticated: the user, the budget owner, and the connection's shares of the quotas.
+    /// Set once authenticated: the user's id, the owner that memory is charged to, and the
+    /// connection's shares of the connection quotas.
     admitted: Option<(Option<u64>, String, Vec<Share>)>,
     /// Announces each successful login to the task that watches for revocation.
     logins: watch::Sender<Option<Arc<Login>>>,
@@ -165,8 +167,8 @@ impl Authentication {
         Some(Bytes::from([&(answer.len() as u32).to_be_bytes(), &answer[..]].concat()).into())
     }
 
-    /// Processes one message of the exchange. Returns the response, and the time in milliseconds
-    /// until the client must reauthenticate.
+    /// Processes one SASL message from the client. Returns the response, and the time in
+    /// milliseconds until the client must reauthenticate.
     async fn process_token(
         &mut self,
         caller: &Caller,

@@ -30,7 +30,7 @@ use crate::wire::text;
 
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
 
-/// An exchange that waits for the client's proof.
+/// A SCRAM exchange that is waiting for the client's proof.
 pub(super) struct Exchange {
     name: String,
     verifier: Scram,
@@ -76,8 +76,8 @@ impl Exchange {
             .strip_prefix(['n', 'y'])?
             .strip_prefix(',')?
             .split_once(',')?;
-        // Requiring the name first also rejects a mandatory SCRAM extension, which would precede
-        // it.
+        // Require the user name (`n=`) first. This also rejects a mandatory SCRAM extension,
+        // because an extension would precede the name.
         let (name, _) = bare.strip_prefix("n=")?.split_once(',')?;
         (acting_as.is_empty() || acting_as.strip_prefix("a=") == Some(name)).then_some(())?;
         let binding = STANDARD.encode(first.strip_suffix(bare)?);
@@ -135,8 +135,8 @@ impl Exchange {
         let signature = sign(bits, &stored_key, transcript.as_bytes());
         let client_key =
             Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
-        // Compare only the end of the nonce, because librdkafka before 2.6.1 prepends its own nonce
-        // again.
+        // Compare only the end of the nonce, because librdkafka before 2.6.1 repeats the client
+        // nonce in front of it.
         let has_nonce =
             find_attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
         let is_bound = find_attribute(unproven, "c") == Some(&self.binding)

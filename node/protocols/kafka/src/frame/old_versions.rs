@@ -1,5 +1,5 @@
-//! Translates the request versions that Kafka 4 and the protocol library have dropped, and their
-//! responses. Sarama and kafka-go send them by default.
+//! Translates requests and responses of the old versions that Kafka 4 and the protocol library have
+//! dropped. The Go clients Sarama and kafka-go use those versions by default.
 
 use std::ops::Range;
 
@@ -42,8 +42,8 @@ const PRODUCED: &[Field] = &[
 /// Old Fetch requests lack the byte limit and the isolation level.
 const FETCH: &[Field] = &[Fixed(12), Insert(ALL, &[0x7f, 0xff, 0xff, 0xff, 0]), Rest];
 const FETCH_3: &[Field] = &[Fixed(16), Insert(ALL, &[0]), Rest];
-/// Old Fetch responses lack the stable offset and the list of aborted transactions, which is always
-/// empty.
+/// Old Fetch responses lack the last stable offset and the list of aborted transactions. This
+/// gateway always leaves that list empty.
 const FETCHED: &[Field] = &[
     Remove(0..1, THROTTLE),
     Array(&[Text, Array(&[Fixed(14), Remove(ALL, &Fixed(12)), Blob])]),

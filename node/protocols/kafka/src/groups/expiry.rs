@@ -59,12 +59,12 @@ async fn expire_group(
 ) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = offsets::committed_prefix(name);
-    // Count retention from the last data loss at the earliest, since the group may have been active
+    // Start the retention period no earlier than the last data loss. The group may have been active
     // in the history that was lost.
     let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);
     let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
-    // Never expire a share group: its progress is in its subscriptions, which are removed only when
-    // the group is deleted.
+    // Never expire a share group. Its progress is in its subscriptions, and those are removed only
+    // by deleting the group.
     let is_idle = |live: &LiveGroup| {
         live.state_name() == "Empty"
             && live.group.kind() != Kind::Share

@@ -25,8 +25,8 @@ use crate::wire::text;
 const LEAVE_EPOCH: i32 = -1;
 /// The epoch that a static member sends when it leaves temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;
-/// The most new subscriptions that one write of a share group's state records. They are batched
-/// because each write stores the whole group.
+/// The most new subscriptions recorded in one write of a share group's state. Subscriptions are
+/// batched because each write stores the whole group.
 const SUBSCRIPTIONS_PER_WRITE: usize = 64;
 
 /// A heartbeat. Absent fields are unchanged.
@@ -221,7 +221,8 @@ async fn heartbeat(
     Ok(answer)
 }
 
-/// Creates a share group's missing subscriptions, and records them in the group with two writes.
+/// Creates a share group's missing subscriptions. Writes the group twice: first the topics, then
+/// the subscriptions that were created.
 async fn subscribe(
     caller: &Caller,
     context: &Context,
@@ -266,7 +267,8 @@ async fn subscribe(
                     )
                 }));
             }
-            // The topic was just deleted. The client would treat this error as fatal.
+            // The topic was just deleted. Ignore the error, because the client would treat it as
+            // fatal.
             Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
             done => drop(done?),
         }
@@ -348,13 +350,14 @@ impl LiveGroup {
         ))
     }
 
-    /// The member that has sent a heartbeat, and the id of the static member that it replaces.
+    /// Finds the member that sent a heartbeat. If it replaces a static member, also returns the
+    /// replaced member's id.
     fn find_member(&mut self, beat: &Heartbeat) -> Result<(Member, Option<String>), Fault> {
         if beat.epoch != 0 {
             let member = self.touch(&beat.id, beat.instance.as_deref())?;
             let is_assigned = |it: &Partition| member.assigned.binary_search(it).is_ok();
-            // Accept the previous epoch too, since the member may have missed the response that
-            // raised it.
+            // Accept the member's previous epoch too, since the response with the new epoch may
+            // have been lost.
             let is_behind =
                 beat.epoch == member.previous_epoch && beat.owned.iter().flatten().all(is_assigned);
             let is_current = beat.epoch < 0 || beat.epoch == member.epoch || is_behind;

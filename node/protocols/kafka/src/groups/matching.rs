@@ -16,7 +16,8 @@ use crate::state::topics::{Topic, is_name};
 use crate::topics;
 
 /// Regex size limits to try in turn, since the library does not report a pattern's compiled size.
-/// Each has its matching cost, in steps per [`NAME_BYTES_PER_STEP`] of a topic name.
+/// Each limit comes with the cost of matching, in work units (steps) per [`NAME_BYTES_PER_STEP`] of
+/// a topic name.
 const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
 const NAME_BYTES_PER_STEP: usize = 16;
 /// A pattern up to this length that fits the smallest size limit needs no separate thread.
@@ -66,8 +67,8 @@ pub(super) async fn find_subscribed_topics(
 }
 
 impl Matches {
-    /// Matches the names that are not cached yet. If they exceed one request's budget, the client's
-    /// retry continues from there.
+    /// Matches the pattern against the topic names that are not cached yet. If the request's work
+    /// budget runs out, the client's retry continues with the remaining names.
     async fn match_new_names(
         &mut self,
         caller: &Caller,
@@ -119,7 +120,7 @@ impl Matches {
     }
 }
 
-/// Runs work for a large pattern on a separate thread, since it cannot yield.
+/// Compiles or matches a large pattern on a separate thread, since regex work cannot yield.
 async fn run_blocking<T: Send + 'static>(
     caller: &Caller,
     work: impl FnOnce() -> T + Send + 'static,
@@ -146,14 +147,14 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
         .filter(|_| pattern.len() <= PATTERN_BYTES_MAX)
     {
         let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
-        // Make librdkafka's groups non-capturing: it wraps each pattern in one, and captures take
-        // memory.
+        // librdkafka wraps each pattern in a capture group. Make those groups non-capturing,
+        // because captures take memory.
         let plain = escape_quoted(pattern).replace("|(^", "|(?:^");
-        // Compile it unanchored first, since the anchors' group would balance the parentheses of
-        // `a)|(b`.
+        // Compile the pattern unanchored first. The group added for the anchors would make an
+        // invalid pattern such as `a)|(b` valid.
         match build(&plain).and_then(|_| build(&format!("^(?:{plain})$"))) {
-            // Limit the capture groups, because matching stores all their positions for each regex
-            // state.
+            // Limit the capture groups, because matching stores every group's position for each
+            // regex state.
             Ok(regex) if regex.captures_len() * bytes > CAPTURE_BYTES_MAX => {
                 return Err(Fault::new(
                     Code::InvalidRegularExpression,
@@ -167,8 +168,8 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
     Err(Fault::new(Code::InvalidRegularExpression, problem))
 }
 
-/// Escapes what is between `\Q` and `\E`. Java's `Pattern.quote` writes these, and the library
-/// lacks them.
+/// Replaces each `\Q…\E` section with escaped text. Java's `Pattern.quote` writes such sections,
+/// and `regex_lite` does not support them.
 fn escape_quoted(mut pattern: &str) -> String {
     let mut plain = String::new();
     while let Some((before, after)) = pattern.split_once('\\') {

@@ -46,8 +46,8 @@ pub(crate) const USE_PERMISSIONS: &[Permission] = &[Permission::Consume];
 const VIEW_PERMISSIONS: &[Permission] =
     &[Permission::Consume, Permission::Peek, Permission::Manage];
 
-/// The key and version of a group's state. A write that requires them fails once the group has
-/// changed.
+/// The KV key and version of a group's state. A write that is conditional on this version fails
+/// once the group has changed.
 pub(crate) type Fence = (String, u64);
 
 pub(crate) fn permit(context: &Context, any_of: &[Permission], name: &str) -> Result<(), Fault> {
@@ -78,8 +78,8 @@ async fn with_group<T>(
 ) -> Result<(T, Fence), Fault> {
     let slot = group_slot(gateway, context, name)?;
     let mut guard = slot.held.lock().await;
-    // Take the group out of its slot, so that the next request reloads it if this one is cancelled
-    // or the write fails.
+    // Take the group out of its slot. If this request is cancelled or the write fails, the next
+    // request then reloads the group from storage.
     let mut held = load(gateway, context, name, guard.take()).await?;
     let done = work(&mut held.live);
     save(gateway, context, &mut held).await?;

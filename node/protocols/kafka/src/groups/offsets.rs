@@ -38,8 +38,8 @@ use crate::state::group::{Committer, Kind, LiveGroup};
 use crate::state::topics::is_name;
 use crate::wire::{text, topic_name};
 
-/// Maximum offsets per KV transaction. Each may take two of its parts, a put and a delete, and the
-/// conditions count towards the limit too.
+/// Maximum offsets per KV transaction. An offset may need a put and a delete, and the conditions
+/// also count towards `TRANSACTION_PARTS_MAX`.
 const KEYS_PER_WRITE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
 /// Maximum attempts at a commit that conflicts with changes to its group.
 const ATTEMPTS_MAX: u32 = 5;
@@ -106,8 +106,8 @@ impl Offset {
         format!("{prefix}{}/{}", hash_name(&self.topic), self.partition)
     }
 
-    /// Whether the topic is still the one that the offset was committed for. False if the caller
-    /// may not see it.
+    /// Whether the offset's topic still exists and has not been recreated since the commit. False
+    /// if the caller may not see the topic.
     pub(super) fn is_current(&self, service: &Service, context: &Context) -> Result<bool, Fault> {
         match service.log(context, &self.topic).map_err(Fault::from) {
             Err(fault)
@@ -173,7 +173,8 @@ pub(super) async fn write(
                 value: serde_json::to_vec(it).unwrap_or_default().into(),
                 ..Put::default()
             });
-            // Delete first, since in format version 6 the put needs the quota that this frees.
+            // Delete the old key first. In format version 6, the put may need the quota that the
+            // delete frees.
             from.map(|from| Put {
                 key: it.key(from),
                 delete: true,
@@ -270,7 +271,7 @@ pub(crate) async fn store(
 }
 
 /// Copies the time of the group's first commit from the stored offsets to the new ones. After data
-/// loss, it shows whether the group was already reading the topic.
+/// loss, that time shows whether the group was already reading the topic.
 async fn keep_first_commits(
     service: &Service,
     context: &Context,
@@ -402,8 +403,8 @@ async fn find_offsets(
             .map(|(topic, each)| (*topic, each.len())),
     );
     caller.charge_partitions(counts).await?;
-    // Read pending offsets first, so that one committed meanwhile is seen in at least one of the
-    // two places.
+    // Read pending offsets before committed ones. An offset whose transaction commits in between is
+    // then seen by at least one of the two reads.
     let unstable = if needs_stable {
         read(service, &context, &pending_prefix(group, None)).await?
     } else {
@@ -430,8 +431,8 @@ async fn find_offsets(
     };
     let mut found = Found::new();
     for key in keys {
-        // Report an error, since "no offset" would make a consumer that gets its grant later skip
-        // to the end.
+        // Report a missing permission as an error instead of "no offset". Otherwise a consumer that
+        // is granted access later would skip to the end of the topic.
         let code = match caller::permit_any(&context, &key.0) {
             Err(_) => Code::TopicAuthorizationFailed.code(),
             Ok(()) if unstable.contains(&key) => Code::UnstableOffsetCommit.code(),
@@ -449,7 +450,8 @@ async fn find_offsets(
     Ok(found)
 }
 
-/// Fetches one group's offsets. The request's two layouts have types that differ only in name.
+/// Fetches one group's offsets. This is a macro because the two layouts of `OffsetFetch` have types
+/// that differ only in name.
 macro_rules! fetch_group {
     ($caller:expr, $request:expr, $asked:expr, $topic:ident, $partition:ident) => {{
         let wanted = $asked.topics.as_ref().map(|all| {

@@ -42,14 +42,14 @@ pub(super) async fn run_as_member<T>(
         .map_err(Fault::for_coordinator)
 }
 
-/// Waits for a join or sync result. A coordinator that loses leadership drops its waiters, which
-/// gives `NotCoordinator`.
+/// Waits for the result of a `JoinGroup` or `SyncGroup` request. If the coordinator loses
+/// leadership meanwhile, the result is `NotCoordinator`.
 async fn await_result<T>(
     caller: &Caller,
     waits: Result<Receiver<Result<T, Code>>, Fault>,
 ) -> Result<T, Fault> {
-    // Release the request's memory so that the other members' requests can be read. What remains of
-    // it counts against the group budget.
+    // Release the request's memory permit, so that the other members' requests can be read. The
+    // data kept from this request counts against the group budget.
     caller.usage.lock().request = None;
     Ok(waits?.await.unwrap_or(Err(Code::NotCoordinator))?)
 }

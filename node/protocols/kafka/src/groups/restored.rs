@@ -37,8 +37,8 @@ pub(super) async fn correct_all(
             && let Ok(first) = service.log(context, &commit.topic)
             && partition < first.partitions
         {
-            // Without a commit, start a topic that may replace a lost one at 0: a partition's
-            // records can survive the loss of its topic's definition and commits.
+            // If the group has no commit and the topic may replace a lost one, start at offset 0. A
+            // partition's records can survive the loss of the topic's definition and commits.
             if commit.offset < 0 && may_replace_lost_topic(service, context, &commit.topic)? {
                 commit.offset = 0;
             }
@@ -65,8 +65,8 @@ pub(super) async fn correct_all(
             origin,
         };
         match known.update(key, ends.remove(&place)) {
-            // The group has no commit here, but read the topic before the loss or before this
-            // partition existed. Start at the oldest record.
+            // The group has no commit in this partition. It was already reading the topic before
+            // the data loss, or before the partition existed, so start at the oldest record.
             Some(end) if commit.offset < 0 && was_reading(end) => {
                 commit.offset = end.start.cast_signed()
             }
@@ -77,8 +77,9 @@ pub(super) async fn correct_all(
             None if is_recent(service, context, lost_at_ms) => {
                 return Err(Code::CoordinatorLoadInProgress.into());
             }
-            // Long after the loss, return the commit unchecked. An idle partition keeps its old
-            // commit, which must not block the other partitions whenever its shard is down.
+            // Long after the data loss, return the commit unchecked. An idle partition keeps a
+            // commit from before the loss. Insisting on a check would block the group's other
+            // partitions whenever that partition's shard is down.
             None => {}
         }
     }
@@ -101,8 +102,8 @@ pub(super) fn corrected_offset(commit: &Offset, partition: &End, lost_at_ms: u64
     if is_outdated { start } else { commit.offset }
 }
 
-/// Where a share group that asks for `latest` starts. A recent data loss may have removed its
-/// subscription.
+/// The start of a new subscription for a share group that asks for `latest`. After a recent data
+/// loss it starts earlier, because the group's previous subscription may have been lost.
 pub(crate) fn share_start(
     service: &Service,
     context: &Context,
@@ -120,8 +121,8 @@ pub(crate) fn share_start(
     )
 }
 
-/// Whether a topic was created after a recent data loss. A group that seems new to it may have been
-/// reading its predecessor.
+/// Whether a topic was created after a recent data loss. If so, a group without commits may have
+/// been reading a lost topic of the same name.
 fn may_replace_lost_topic(
     service: &Service,
     context: &Context,
@@ -147,8 +148,8 @@ fn may_predate_loss(commit: &Offset, lost_at_ms: u64) -> bool {
     commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
 }
 
-/// Whether all of a partition's records were written after this data loss, or after another shortly
-/// before it.
+/// Whether all of a partition's records were written after the data loss at `lost_at_ms`, or after
+/// a slightly earlier loss.
 fn is_new_since_loss(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
     created_at_ms >= lost_at_ms || has_jumped && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
 }

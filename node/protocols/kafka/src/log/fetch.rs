@@ -33,7 +33,7 @@ const REREAD_FACTOR: u32 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum extra reads that one fetch spends on crossing offset gaps.
 const GAP_READS_MAX: usize = 32;
-/// Maximum gaps for which a connection remembers its progress.
+/// Maximum offset gaps (ranges without records) that a connection remembers between fetches.
 const GAPS_MAX: usize = 64;
 /// The first Fetch version that names topics by id.
 const BY_ID: i16 = 13;
@@ -237,7 +237,8 @@ fn read_partition(
             .filter(|gap| gap.start == offset)
             .map_or(records.next, |gap| gap.end);
     }
-    // Clients that do not skip markers get past a long gap only by receiving the record after it.
+    // Older clients cannot be moved past an offset gap with a commit marker. Keep reading until the
+    // record after the gap is found.
     let mut from = offset;
     let may_skip = skips_markers || *gap_reads == 0;
     while !skips_markers && *gap_reads < GAP_READS_MAX {
@@ -254,11 +255,11 @@ fn read_partition(
                 ..wanted
             },
         )?;
-        // Count only reads that advance: every fetch rereads a gap at the end, which must not
-        // starve the other partitions.
+        // Count only reads that advance. Every fetch rereads a gap at the end of a log, and those
+        // reads must not use up the allowance of the other partitions.
         *gap_reads += usize::from(records.next > from);
     }
-    // Read the bounds after the records, so that no record lies beyond them.
+    // Read the log's bounds after the records, so that no returned record lies beyond the bounds.
     let log = service.log(context, topic)?;
     if caller.version < 4 {
         if is_in_gap(&records) && records.next < log.bounds.end {
@@ -296,8 +297,8 @@ fn read_partition(
     Ok((log.bounds, writer.finish()))
 }
 
-/// Encodes records in format 0 or 1. These take more space than stored messages, so the limit is
-/// applied again.
+/// Encodes records in format 0 or 1. These formats take more space than stored messages, so
+/// `bytes_max` is enforced again here.
 fn encode_message_set(records: &Records, format: u8, bytes_max: usize) -> bytes::Bytes {
     let mut set = Vec::new();
     for stretch in &records.stretches {

@@ -7,6 +7,6 @@ pub(crate) mod sizes;
 pub(crate) mod unconfirmed;
 
 /// The leader epoch is constant. Committed records are never truncated, so clients do not need it
-/// to change. A Raft term could also go back after a restore, which would make clients ignore all
-/// metadata.
+/// to change. The Raft term would not do: it can decrease after a restore, and clients would then
+/// ignore all metadata.
 pub(crate) const LEADER_EPOCH: i32 = 0;

@@ -85,8 +85,8 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
     build!(ListOffsetsResponse { topics })
 }
 
-/// Finds an offset by time for ListOffsets version 0, whose clients treat -1 as the end and may
-/// write records without timestamps. Like Kafka, it rounds down.
+/// Finds an offset by time for `ListOffsets` version 0, rounding down as Kafka does. Clients of
+/// that version treat -1 as the end, and may write records without timestamps.
 async fn search_in_version_0(
     caller: &Caller,
     context: &Context,
@@ -144,8 +144,8 @@ async fn find_max_timestamp(
     search(caller, context, log, LATEST_TIME, is_committed).await
 }
 
-/// Returns the timestamp and offset of the first record at or after `time`, or with `LATEST_TIME`
-/// of the first with the latest timestamp.
+/// Returns the timestamp and offset of the first record at or after `time`. If `time` is
+/// `LATEST_TIME`, finds the first record with the highest timestamp.
 async fn search(
     caller: &Caller,
     context: &Context,
@@ -156,8 +156,8 @@ async fn search(
     let service = caller.service();
     let mut from_time_ms = time.max(0).cast_unsigned();
     let mut found = (-1, -1);
-    // Only a Kafka topic can use the time index. The records of an ordinary queue may have
-    // timestamps that its index lacks, so scan it from the start.
+    // Only a Kafka topic can use the time index. An ordinary queue's records may have timestamps
+    // that the index lacks, so scan such a queue from the start.
     let mut offset = if log.settings.is_some() {
         service.offset_at(context, &log.name, from_time_ms)?
     } else {

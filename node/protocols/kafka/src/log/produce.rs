@@ -31,8 +31,8 @@ use crate::wire::{self, message_sets, topic_name};
 /// The first Produce version whose clients retry `KAFKA_STORAGE_ERROR`. Older ones, such as
 /// kafka-python 2.0, may not.
 const RETRIES_STORAGE_ERRORS: i16 = 8;
-/// Larger batches are decompressed on a separate thread, since decompression cannot yield and its
-/// time also grows with its input.
+/// Larger batches are decompressed on a separate thread. Decompression cannot yield, and a large
+/// input is slow even if its output is small.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// The base offset, the append time if the topic uses broker timestamps, and the log start offset.
@@ -62,7 +62,8 @@ pub(crate) async fn start(
             .map(|(name, _)| 2 * name.len())
             .sum::<usize>();
     if response_bytes > SMALL_BYTES_MAX {
-        // Waiting for memory here cannot deadlock, since responses need no more of it to be sent.
+        // Waiting for memory here cannot deadlock: the responses that hold this budget can be sent
+        // without acquiring more.
         let permit = caller
             .gateway
             .budgets()
@@ -258,8 +259,8 @@ impl BatchProposer<'_> {
         batch
     }
 
-    /// The size that retention counts for a batch. Kafka first compresses it with the topic's
-    /// codec.
+    /// The size that retention counts for a batch. As in Kafka, this is the size after compression
+    /// with the topic's codec.
     async fn counted_bytes(&self, log: &LogInfo, sent: &[u8], batch: &Batch) -> usize {
         if ["producer", "uncompressed"].contains(&Configs::of(log).text("compression.type")) {
             return sent.len();

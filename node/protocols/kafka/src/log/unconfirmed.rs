@@ -1,5 +1,5 @@
-//! Tracks a connection's unconfirmed batches, because a failed one changes the response to those
-//! behind it.
+//! Tracks a connection's unconfirmed batches. A failed batch changes the responses to the batches
+//! pipelined behind it.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use crate::fault::Fault;
 use crate::limits::REQUEST_PARTITIONS_MAX;
 
-/// How many consecutive out-of-order batches get a retriable error. It is twice the four that a
-/// producer can have in flight behind a failed one.
+/// How many consecutive out-of-order batches get a retriable error. A producer can have four
+/// batches in flight behind a failed one, and this allows twice that.
 const GAPS_MAX: u8 = 8;
 
 /// Identifies a sequence of batches: topic, partition, producer and epoch.
@@ -44,11 +44,11 @@ impl Unconfirmed {
         *batches.oldest.get_or_insert(sequence) != sequence
     }
 
-    /// Returns the result to send to the client. Must be called in response order.
+    /// Returns a batch's result as it is sent to the client. Must be called in response order.
     ///
-    /// A gap is retriable at first, because the missing batch has usually just failed, here or on
-    /// the former leader. After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka resends all its
-    /// unconfirmed batches under a new epoch, which duplicates those that were stored.
+    /// A gap in the sequence numbers is retriable at first, because the missing batch has usually
+    /// just failed, here or on the former leader. On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka
+    /// would resend all unconfirmed batches under a new epoch, duplicating the stored ones.
     pub(super) fn end<T>(
         &self,
         lane: Lane,

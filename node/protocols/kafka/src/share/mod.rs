@@ -37,10 +37,12 @@ const CONCURRENCY: usize = 64;
 const BACKOFF_MS: u64 = 1;
 const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
-/// The polling interval of a fetch that cannot acquire the ready messages, doubling within this
-/// range. It cannot wait for changes, since its own empty receives would wake it.
+/// The polling interval of a fetch that cannot acquire the ready messages. The interval doubles
+/// within this range. Such a fetch cannot wait for changes, since its own empty receives would wake
+/// it.
 const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_secs(1);
-/// How often an idle fetch checks that the node has its quorum, and the caller its grant.
+/// How often an idle fetch checks that the node still has its quorum and that the caller still has
+/// its grant.
 const IDLE_CHECK: Duration = Duration::from_secs(10);
 /// How long to throttle a client whose share fetch found no records and cannot wait for any.
 const THROTTLE: Duration = Duration::from_millis(200);
@@ -111,7 +113,8 @@ pub(crate) async fn subscribe(
         .await?)
 }
 
-/// Deletes the subscription that a group created, unless another one has since taken its name.
+/// Deletes the subscription that a share group created. Does nothing if a different subscription
+/// now has that name.
 pub(crate) async fn unsubscribe(
     service: &Service,
     context: &Context,
@@ -124,7 +127,8 @@ pub(crate) async fn unsubscribe(
         Err(QueryError::Refused(_)) => return Ok(()),
         found => found?,
     };
-    // An older release stored no identity, so recognize its subscription by the unusual backoff.
+    // Older releases stored no identity. Without one, recognize a share group's subscription by its
+    // unusual backoff.
     if identity.map_or(settings.backoff_last_ms == BACKOFF_MS, |known| {
         known == found
     }) {

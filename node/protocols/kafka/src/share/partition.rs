@@ -82,8 +82,8 @@ impl Source {
         found
     }
 
-    /// Whether messages are ready. False for a missing subscription, which the next heartbeat
-    /// creates.
+    /// Whether messages are ready. Returns false if the subscription is missing; the group's next
+    /// heartbeat creates it.
     pub(super) fn has_ready(&self, service: &Service) -> Result<bool, Fault> {
         service.term(&self.context)?;
         match service.ready(&self.context, &self.log.name, &self.subscription) {
@@ -105,8 +105,8 @@ impl Source {
     ) -> Result<Option<Acquired>, Fault> {
         let service = caller.service();
         let queue = self.log.name.clone();
-        // Do not wait for more memory while holding an earlier partition's send budget, which could
-        // deadlock.
+        // If an earlier partition of this request already holds send budget, do not wait for more
+        // memory. Waiting could deadlock.
         let memory = caller.gateway.budgets().responses.share(&*caller.owner);
         let reserved = if needs_one {
             None
@@ -177,9 +177,9 @@ impl Source {
         Ok((acquired.count > 0).then_some(acquired))
     }
 
-    /// Releases leases, given by position and token, without counting an attempt. This returns the
-    /// surplus of a receive, which may exceed its byte limit by one message; a client would reject
-    /// that response.
+    /// Releases leases, given by position and token, without counting an attempt. A receive may
+    /// lease one message more than fits its byte limit. Clients reject an oversized response, so
+    /// the extra message is released.
     async fn release(&self, service: &Service, leases: impl Iterator<Item = (u64, u64)>) {
         let range = |(first_position, first_token)| Range {
             first_position,
@@ -202,7 +202,8 @@ impl Source {
         }
     }
 
-    /// Settles the records that are still leased, and fails if any was not.
+    /// Settles the acknowledged records that this session still leases. Fails if any record in
+    /// `acks` is no longer leased.
     pub(super) async fn acknowledge(
         &self,
         service: &Service,
@@ -211,7 +212,8 @@ impl Source {
     ) -> Result<(), Fault> {
         let mut ranges = BTreeMap::new();
         let mut is_stale = false;
-        // Bound the work, which overlapping ranges would repeat.
+        // Limit the leases visited, since overlapping ranges would visit the same leases
+        // repeatedly.
         let mut visits_left = 2 * leases.len();
         for (first, last, types) in acks {
             let count = last

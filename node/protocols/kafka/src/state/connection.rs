@@ -36,8 +36,8 @@ pub(crate) struct Matches {
     pub(crate) by_name: BTreeMap<u128, bool>,
 }
 
-/// Known offset ranges without records, by shard and queue. They are remembered because the oldest
-/// record formats cannot tell a client to skip them.
+/// Known offset ranges without records, by shard and queue. The connection remembers them because
+/// the oldest record formats cannot tell a client to skip a range.
 type Gaps = BTreeMap<(u32, u64), std::ops::Range<u64>>;
 
 /// A topic id and a partition.

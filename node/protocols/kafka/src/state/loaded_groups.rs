@@ -10,7 +10,7 @@ use super::group::LiveGroup;
 use crate::ledger::StateLocation;
 
 /// Identifies a loaded group: namespace, group name and shard. The shard is included because a
-/// recreated namespace may be in another.
+/// recreated namespace may be in a different shard.
 pub(crate) type SlotKey = (String, String, u32);
 
 /// The groups in memory.
@@ -18,7 +18,7 @@ pub(crate) type Slots = parking_lot::Mutex<BTreeMap<SlotKey, Arc<Slot>>>;
 
 #[derive(Default)]
 pub(crate) struct Slot {
-    /// The loaded group, or `None` unless it is known to match the stored state.
+    /// The loaded group. `None` whenever the copy in memory may differ from the stored state.
     pub(crate) held: tokio::sync::Mutex<Option<Held>>,
     pub(crate) changed: Notify,
 }

@@ -22,8 +22,8 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// The consumer lag at `offset`: the offsets in use from there on, excluding those that
-    /// retention has deleted.
+    /// The consumer lag of a group at `offset`. Does not count offsets that retention has deleted
+    /// or that a restore has skipped.
     pub(crate) fn lag(&self, offset: u64) -> u64 {
         let from = offset.max(self.start);
         let (ranges, _) = self.skipped.as_chunks();
@@ -35,8 +35,8 @@ impl End {
     }
 }
 
-/// The last known bounds of each partition, so that a shard that goes down later does not stop a
-/// running group at its next rebalance.
+/// Caches the last known start and end offsets of each partition. If a shard goes down later, a
+/// running group can still complete its next rebalance.
 #[derive(Default)]
 pub(crate) struct KnownEnds(BTreeMap<EndKey, End>);
 

@@ -61,10 +61,10 @@ const TOPICS_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WithholdReason {
-    /// The topic was deleted, and clients that still use it would immediately recreate it.
+    /// The topic was deleted. Clients that still use it would otherwise recreate it at once.
     Deleted,
-    /// An explicit creation was refused. The client would otherwise continue with an auto-created
-    /// topic that has different settings and may delete its records.
+    /// An explicit creation was refused. Otherwise the client would continue with an auto-created
+    /// topic, and that topic's default settings may delete the client's records.
     Refused,
 }
 

@@ -20,8 +20,8 @@ pub(crate) struct Deadlines(Mutex<BTreeMap<Key, Instant>>);
 
 impl Deadlines {
     pub(crate) fn add(&self, key: Key, in_ms: u64) {
-        // Wait at least one interval, since the request that commits or aborts the transaction
-        // usually completes it by then.
+        // Wait at least one interval. By then, the request that commits or aborts the transaction
+        // has usually finished the job itself.
         let at = Instant::now() + Duration::from_millis(in_ms).max(CHECK_INTERVAL);
         self.0
             .lock()
@@ -44,8 +44,8 @@ impl Deadlines {
 #[derive(Clone, Default)]
 pub(crate) struct Announced(Arc<Mutex<BTreeMap<Key, Instant>>>);
 
-/// A connection's handle to an entry in [`Announced`]. Each connection holds only its latest, which
-/// bounds the map.
+/// A connection's handle to an entry in [`Announced`]. Each connection keeps only its latest
+/// handle, so the map has at most one entry per connection.
 pub(crate) struct Announcement {
     all: Announced,
     key: Key,

@@ -1,5 +1,5 @@
-//! Answers the requests for ACLs and client quotas, which Quorate's grants and namespace quotas
-//! replace.
+//! Answers Kafka's requests for ACLs and client quotas. Quorate has grants and namespace quotas
+//! instead.
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -42,7 +42,8 @@ pub(crate) async fn delete(_: &Caller, request: DeleteAclsRequest) -> DeleteAcls
     })
 }
 
-/// Returns no quotas. `kafka-configs` requests them when it lists SCRAM credentials.
+/// Returns an empty list of client quotas. `kafka-configs` requests quotas when it lists SCRAM
+/// credentials.
 pub(crate) async fn describe_quotas(
     _: &Caller,
     _: DescribeClientQuotasRequest,

@@ -45,8 +45,8 @@ fn cluster_id(caller: &Caller) -> StrBytes {
         .into()
 }
 
-/// The broker reported as controller. Any node forwards administrative requests, so this only saves
-/// a hop.
+/// The broker that is reported as controller: the home shard's leader, if known. Any node forwards
+/// administrative requests, so the choice only saves a hop.
 fn controller(caller: &Caller, view: &View) -> BrokerId {
     let me = || broker_id(caller.service().member_id().map_or(0, |it| it.node_id));
     view.leader(caller.home_shard())
@@ -301,7 +301,7 @@ pub(crate) async fn describe_cluster(
     })
 }
 
-/// All groups and transactions of a namespace have the same coordinator.
+/// Handles `FindCoordinator`. All groups and transactions of a namespace have the same coordinator.
 pub(crate) async fn find_coordinator(
     caller: &Caller,
     request: FindCoordinatorRequest,

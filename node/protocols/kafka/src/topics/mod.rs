@@ -43,8 +43,9 @@ pub(crate) async fn list(
         .collect())
 }
 
-/// Looks up a topic's queue; `None` if it is missing or hidden. While its namespace is moving, this
-/// fails instead, because clients drop their buffered records for a missing topic.
+/// Looks up a topic's queue. Returns `None` if the queue is missing or hidden from the caller.
+/// While the namespace is moving, returns an error instead, because clients drop their buffered
+/// records for a missing topic.
 pub(crate) fn find_log(
     service: &Service,
     context: &Context,
@@ -56,8 +57,8 @@ pub(crate) fn find_log(
     }
 }
 
-/// Like [`list`], but runs on any node and also returns whether the list is current. It is not
-/// filtered by the caller's permissions.
+/// Like [`list`], but runs on any node and also returns whether the list is current. The list is
+/// not filtered by the caller's permissions.
 pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<Topic>, bool) {
     let listed = cluster::list(caller, names.clone()).await;
     let namespace = &caller.login.namespace;
@@ -71,7 +72,8 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
     };
     let (topics, is_current) = listed.unwrap_or_default();
     if !is_current {
-        // Add the cached topics, since the follower that answered may lack a new one.
+        // Add the cached topics, since the follower that answered may not know a recently created
+        // topic.
         let remembered = keys.iter().filter_map(|key| known.get(key).cloned());
         let all = BTreeMap::from_iter(
             topics
@@ -93,7 +95,7 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
     (topics, true)
 }
 
-/// Resolves topic ids to names. The named topics may have been deleted since.
+/// Resolves topic ids to names. Names may come from the cache, so a topic may no longer exist.
 pub(crate) async fn names_of(caller: &Caller, ids: &[Uuid]) -> BTreeMap<Uuid, String> {
     let found = known_names(caller, ids.iter().copied());
     if ids.iter().all(|id| found.contains_key(id)) {

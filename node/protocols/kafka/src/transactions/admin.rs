@@ -208,8 +208,8 @@ pub(crate) async fn describe_producers(
     build!(DescribeProducersResponse { topics })
 }
 
-/// Handles WriteTxnMarkers. Unlike Kafka, it aborts the whole transaction. Requires the manage
-/// permission on one of its topics.
+/// Handles `WriteTxnMarkers`. Unlike in Kafka, the whole transaction is aborted. Requires the
+/// manage permission on one of the transaction's topics.
 pub(crate) async fn abort(
     caller: &Caller,
     request: WriteTxnMarkersRequest,

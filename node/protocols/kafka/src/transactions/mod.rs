@@ -34,9 +34,9 @@ pub(crate) use deadlines::deadline_loop;
 /// The name under which transaction states are stored in the `ledger`.
 const KIND: &str = "transaction";
 
-/// Computes the owner of a producer id ([`quorate_machine::command::Sequence::owner`]). It is the
-/// transactional id if there is one, so that any user with a grant on that id can take over, and
-/// otherwise the user.
+/// Computes the owner of a producer id ([`quorate_machine::command::Sequence::owner`]). The owner
+/// is the transactional id, so that any user with a grant on that id can take over. Without a
+/// transactional id, the owner is the user.
 pub(crate) fn owner(context: &Context, transactional_id: Option<&str>) -> u64 {
     let name = match (transactional_id, context.principal()) {
         (Some(id), _) => [KIND, "/", id].concat(),
@@ -73,8 +73,8 @@ struct State {
     producer: i64,
     #[prost(int32, tag = "3")]
     epoch: i32,
-    /// The previous epoch, if it was fenced without a new producer taking over. Its producer may
-    /// then ask for the current epoch.
+    /// The previous epoch, if it was fenced without a new producer taking over. The fenced producer
+    /// may then ask for the current epoch.
     #[prost(int32, optional, tag = "4")]
     former_epoch: Option<i32>,
     #[prost(int32, tag = "5")]
@@ -94,8 +94,8 @@ struct State {
     /// The home shard's data loss epoch when this state was stored.
     #[prost(uint64, tag = "11")]
     data_loss_epoch: u64,
-    /// For each shard in `partitions`, its last recovery when the transaction first used it. A
-    /// later recovery may have lost records.
+    /// For each shard in `partitions`, the shard's latest recovery at the time the transaction
+    /// first used it. A later recovery may have lost the transaction's records.
     #[prost(btree_map = "uint32, uint64", tag = "12")]
     recoveries: BTreeMap<u32, u64>,
 }
@@ -142,8 +142,8 @@ impl Transaction {
         // missing records or partitions.
         let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
         if is_lost {
-            // Later epochs may have been issued and lost, so jump to the highest. The transactional
-            // id then gets a new producer id.
+            // Newer epochs may have been issued and then lost, so fence with the highest possible
+            // epoch. The transactional id then gets a new producer id.
             own.fence_with(i16::MAX.into(), false).await?;
         } else if own.state.phase() == Phase::Ongoing && (is_late || own.may_lack_records()) {
             own.fence(true).await?;
@@ -191,7 +191,8 @@ impl Transaction {
         self.state.data_loss_epoch = self.data_loss_epoch;
         let due_ms = self.state.due_ms(self.data_loss_epoch);
         let key = (self.context.namespace().to_owned(), self.state.id.clone());
-        // Set the deadline before the write, whose outcome may remain unknown.
+        // Set the deadline before writing, because the write may take effect even if it returns an
+        // error.
         due_ms.inspect(|due_ms| {
             self.gateway
                 .deadlines

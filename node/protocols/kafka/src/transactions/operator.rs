@@ -70,7 +70,7 @@ pub(crate) async fn abort(
     }
     own.fence(true).await.or(Err(CommandError::Unknown))?;
     // The abort is already durable, so ignore errors. If a partition is down, the deadline task
-    // completes it.
+    // completes the abort later.
     drop(own.complete().await);
     Ok(true)
 }

@@ -28,8 +28,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 const REPORTS_PER_CALL: usize = 256;
 const PRODUCERS_MAX: usize = 1 << 20;
 
-/// Builds the report of a producer's open transaction. Pass `Marker::Abort` to end it even if it is
-/// still in use.
+/// Builds the report to the coordinator about a producer's open transaction. Pass `Marker::Abort`
+/// to end the transaction even if it is still in use.
 pub(super) fn open_transaction_mark(
     context: &Context,
     topic: &str,
@@ -115,8 +115,8 @@ async fn scan_namespace(gateway: &Arc<GatewayState>, partitions: &[String]) -> R
     }
 }
 
-/// Runs on the coordinator, and ends the reported transactions that are no longer ongoing or are to
-/// be aborted.
+/// Runs on the coordinator. Ends each transaction that a partition reports as open, if it is no
+/// longer ongoing or the report asks for an abort.
 pub(crate) async fn resolve(
     gateway: &Arc<GatewayState>,
     context: Context,
@@ -170,8 +170,8 @@ async fn decide_marker(mut own: Transaction, report: &Mark) -> Result<Option<Mar
     })
 }
 
-/// Finds the transactional ids with these owner hashes. It reads only the first part of each state,
-/// so concurrent writes cannot hide one.
+/// Finds the transactional ids with these owner hashes. Reads only the first part of each stored
+/// state, so a concurrent write cannot make the scan miss an id.
 async fn ids_by_owner(
     gateway: &GatewayState,
     context: &Context,

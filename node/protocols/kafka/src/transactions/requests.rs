@@ -43,8 +43,8 @@ pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Resu
     )
 }
 
-/// Maps errors for the client. `PRODUCER_FENCED` exists only from version `fenced_from`, which
-/// differs by request.
+/// Returns a function that maps errors to the codes that this client understands. `fenced_from` is
+/// the request's first version that has `PRODUCER_FENCED`.
 fn to_client_error(caller: &Caller, fenced_from: i16) -> impl Fn(Fault) -> Fault {
     let is_old = caller.version < fenced_from;
     move |fault| match fault.code {
@@ -119,11 +119,12 @@ impl Transaction {
     }
 }
 
-/// Bounds a shard's first producer id, so that ids stay exact in JavaScript.
+/// Limits the offset that each shard adds to its producer ids, so that the ids stay exact in
+/// JavaScript.
 const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
-/// Allocates a producer id from a KV version, which never repeats in a namespace, even after a
-/// restore. Deleting an absent key allocates such a version.
+/// Allocates a producer id from a new KV version, obtained by deleting an absent key. KV versions
+/// never repeat in a namespace, even after a restore.
 async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
     let puts = vec![Put {
         key: ledger::prefix("producer"),
@@ -223,7 +224,8 @@ async fn init(
             own.save().await?;
         }
     }
-    // Allocate a new producer id before the epochs run out. The highest is reserved for fencing.
+    // Allocate a new producer id before the epochs run out. The highest epoch is reserved for
+    // fencing.
     if !own.exists() || own.state.epoch >= i32::from(i16::MAX) - 1 {
         own.state.producer = new_producer(caller, &own.context).await?;
         own.state.epoch = 0;
@@ -307,7 +309,7 @@ fn check_partition(
         .ok()
         .filter(|it| *it < log.partitions)
         .ok_or(Code::UnknownTopicOrPartition)?;
-    // Reject ordinary queues, whose workers an open transaction would block.
+    // Reject ordinary queues, because an open Kafka transaction would block their consumers.
     log.settings
         .map(|_| Partition {
             topic: topic.into(),
@@ -333,8 +335,8 @@ pub(crate) async fn add_offsets(
     })
 }
 
-/// Stores a transaction's offsets. `serial` keeps a retry within the same transaction as the first
-/// attempt.
+/// Stores a transaction's offsets. `serial` records the transaction of the first attempt, so that a
+/// retry cannot land in a later transaction.
 async fn store_offsets(
     caller: &Caller,
     request: &TxnOffsetCommitRequest,
@@ -439,7 +441,7 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
                 });
                 own.save().await?;
                 // The commit or abort is already durable, so ignore errors. If a partition is down,
-                // a later request or the deadline task completes it.
+                // a later request or the deadline task completes the transaction.
                 drop(own.complete().await);
                 Ok(())
             }

@@ -11,7 +11,7 @@ use crate::fault::Fault;
 /// Java's snappy framing starts with this magic, followed by two version numbers.
 const XERIAL: &[u8] = b"\x82SNAPPY\0";
 const GZIP_STEP_BYTES: usize = 32 << 10;
-/// How many bytes a gzip stream may have beyond twice its output.
+/// How many bytes of gzip input are allowed in addition to twice the size of the output.
 const GZIP_PADDING_BYTES: usize = 256 << 10;
 
 pub(super) fn decompress(
@@ -42,8 +42,8 @@ pub(super) fn decompress(
     }
 }
 
-/// Decompresses gzip, with the same result as [`decompress_snappy`]. Empty blocks cost time too, so
-/// a stream that is mostly padding counts as truncated.
+/// Decompresses gzip into `out`, and returns the length as [`decompress_snappy`] does. Empty blocks
+/// take time to read, so a stream that is mostly padding is treated as truncated.
 fn decompress_gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let mut decoder = flate2::bufread::MultiGzDecoder::new(bytes.take(GZIP_PADDING_BYTES as u64));
     while out.len() <= bytes_max {

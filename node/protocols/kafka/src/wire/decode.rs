@@ -43,8 +43,8 @@ fn invalid(problem: impl Into<String>) -> Fault {
     Fault::new(Code::InvalidRecord, problem)
 }
 
-/// Converts one batch. Its decompressed size is deducted from `budget`, even if it is rejected.
-/// Without `keeps_times`, its records get the time at which they are stored.
+/// Converts one record batch. Its decompressed size is deducted from `budget`, even if the batch is
+/// rejected. Without `keeps_times`, the records get the time at which they are stored.
 ///
 /// # Errors
 /// The batch is malformed, damaged or too large.

@@ -138,8 +138,8 @@ impl Writer {
         );
     }
 
-    /// Advances the client to `next`, if the last record does not. It writes a commit marker,
-    /// because many clients do not advance past an empty batch.
+    /// Moves the client on to offset `next`, unless the last record already does. Writes a commit
+    /// marker for that, because many clients do not advance past an empty batch.
     pub fn skip_to(&mut self, from: u64, next: u64) {
         if next > self.next.max(from) {
             let marker = Record {

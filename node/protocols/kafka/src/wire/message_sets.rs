@@ -14,8 +14,8 @@ use crate::limits::BATCH_BYTES_MAX;
 /// The offset of the format byte, after a message's offset, length and checksum. It is the same in
 /// a record batch.
 const FORMAT_AT: usize = 16;
-/// The decompression budget charged for each compressed message after a set's first, since a
-/// decoder may zero 4 MiB for one byte of input.
+/// The decompression budget charged for each compressed message in a message set, except the first.
+/// A decoder may zero 4 MiB of memory for one byte of input.
 const FURTHER_FRAME_BYTES: usize = 1 << 20;
 
 /// Whether these records are in format 0 or 1.

@@ -1,5 +1,5 @@
-//! Parses a Produce request. The library would allocate according to the request's counts, which at
-//! this request size could take gigabytes.
+//! Parses a Produce request by hand. The protocol library allocates by the counts that a request
+//! claims, so a large Produce request could make it allocate gigabytes.
 
 use super::reader::Reader;
 use crate::limits::REQUEST_PARTITIONS_MAX;

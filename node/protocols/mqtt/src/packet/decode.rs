@@ -84,7 +84,8 @@ impl FixedHeader {
     }
 }
 
-/// Decodes the rest of a `CONNECT`, and returns the version that its answer must have.
+/// Decodes the rest of a `CONNECT`. Also returns the protocol version for the `CONNACK`, even if
+/// decoding fails.
 pub fn decode_connect(body: Bytes) -> (Version, Result<Connect>) {
     let mut fields = Fields(body);
     let name = fields.binary().unwrap_or_default();

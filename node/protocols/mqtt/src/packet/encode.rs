@@ -60,8 +60,8 @@ impl Encoder {
         );
     }
 
-    /// Writes a refusing `CONNACK`, except for a malformed `CONNECT` in MQTT 3, which has no code
-    /// for it.
+    /// Writes a `CONNACK` that refuses the connection. Writes nothing for a malformed `CONNECT` in
+    /// MQTT 3, because that version has no suitable return code.
     pub(crate) fn refuse_connect(self, out: &mut Vec<u8>, fault: &Fault) {
         let code = match (self.version, fault.code) {
             (Version::V5, Code::SESSION_TAKEN_OVER | Code::SERVER_SHUTTING_DOWN) => {
@@ -143,7 +143,8 @@ impl Encoder {
         if self.explains { text } else { "" }
     }
 
-    /// Writes a packet with a reason string, or without it if the packet would be too large.
+    /// Writes a packet with a reason string. The string is omitted if it would make the packet too
+    /// large.
     fn put_with_reason_string(
         self,
         out: &mut Vec<u8>,

@@ -157,8 +157,8 @@ impl Consumers {
         self.await_settles().await;
     }
 
-    /// Detaches the sessions of cancelled consumers and of `basic.get` that hold no deliveries. A
-    /// lingering `basic.get` session ends only on a timer tick.
+    /// Detaches the sessions of cancelled consumers and of `basic.get`, once they hold no
+    /// deliveries. A `basic.get` session with `lingers` set ends only on a timer tick.
     pub(crate) fn end_finished_sessions(&mut self, is_tick: bool) {
         let is_over = |_: &u64, source: &mut Source| match source.state {
             State::Consuming { .. } => false,
@@ -173,8 +173,8 @@ impl Consumers {
 
     /// Requeues everything that is unacknowledged.
     pub(crate) async fn close(&mut self) {
-        // Unless the whole connection is closing, the client receives the buffered frames before
-        // the channel's close.
+        // Choose which `no-ack` deliveries count as sent. If only the channel is closing, all do,
+        // because the client still receives the buffered frames.
         let written = if self.shared.closing.is_cancelled() {
             self.shared.outbox.taken_bytes()
         } else {
@@ -190,8 +190,9 @@ impl Consumers {
             .for_each(|source| source.session.set_credit(0));
         let mut seen = BTreeSet::new();
         for held in std::mem::take(&mut self.unacked).into_values() {
-            // A quorum queue counts a failure for each delivery. Other queues count one only for
-            // the oldest delivery, since the rest were probably not started.
+            // A quorum queue counts a failed attempt for every unacknowledged delivery. Other
+            // queues count one only for the oldest, since the client probably had not started the
+            // rest.
             match self.sources.get(&held.source).filter(|source| {
                 source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
             }) {
@@ -220,8 +221,8 @@ impl Consumers {
         } else {
             (count, 0)
         };
-        // RabbitMQ applies a new prefetch only to new consumers, but Celery expects any other
-        // broker to apply it to existing ones too.
+        // RabbitMQ applies a new prefetch only to new consumers. Celery (`py-amqp`) expects brokers
+        // other than RabbitMQ to apply the prefetch to existing consumers too.
         if !is_global && self.shared.peer.inner().get("product") == Some(&string("py-amqp")) {
             for source in self.sources.values_mut() {
                 if let State::Consuming { prefetch, .. } = &mut source.state {

@@ -85,8 +85,8 @@ impl Consumers {
         if source.is_paused && !is_full {
             source.restore_credit(self.global_prefetch);
         }
-        // Enforce the prefetch here too. The cluster's credit no longer counts a delivery whose
-        // lease it has revoked, but the client still holds it.
+        // Enforce the prefetch in the gateway too. Once the cluster revokes a lease, that delivery
+        // no longer uses credit, although the client still holds it.
         if let State::Consuming {
             no_ack: false,
             prefetch,
@@ -209,8 +209,8 @@ impl Consumers {
         }
     }
 
-    /// Whether the timer is needed. It is not while all consumers hold no deliveries and are only
-    /// waiting for a message.
+    /// Whether the channel's timer must run. The timer can stop while every consumer holds no
+    /// deliveries and is only waiting for a message.
     pub(crate) fn needs_tick(&self, can_deliver: bool) -> bool {
         let is_idle = |source: &Source| {
             can_deliver && source.held == 0 && matches!(source.state, State::Consuming { .. })
@@ -225,7 +225,8 @@ impl Consumers {
             .fold(Duration::from_secs(1), Duration::min)
     }
 
-    /// Extends leases until the consumer timeout.
+    /// Runs the consumers' periodic work: ends finished sessions, and extends the lease of each
+    /// held delivery until the consumer timeout.
     pub(crate) fn tick(&mut self) -> Result {
         self.end_finished_sessions(true);
         let now = Instant::now();
@@ -252,7 +253,8 @@ impl Consumers {
                 && (Duration::from_nanos(1)..lease * 2 / 3).contains(&held.delivery.lease_left())
             {
                 held.extended = now;
-                // The first poll sends the request. If it fails, the message is redelivered.
+                // Polling the future once sends the request. If the lease is not extended, the
+                // message is redelivered.
                 drop(held.delivery.extend(None).now_or_never());
             }
         }
@@ -279,8 +281,8 @@ impl Consumers {
 }
 
 impl Source {
-    /// Reloads the consumer's rules from its queue's policy. It runs in the background, since an
-    /// election may delay the response.
+    /// Reloads the consumer's rules from its queue's policy. The lookup runs in the background,
+    /// since an election may delay the response.
     pub(super) fn refresh_rules(&mut self, shared: &ConnectionState, now: Instant) {
         let (asked, answer) = &mut self.refresh;
         if let Some(Ok(Some(queue))) = answer

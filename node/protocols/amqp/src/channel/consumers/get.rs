@@ -14,12 +14,12 @@ use crate::channel::topology::message_count_of;
 use crate::declare::{Arguments, Consuming, Vhost};
 use crate::exception::{PRECONDITION_FAILED, Result};
 
-/// How long to wait for a delivery before asking the cluster whether one is in flight.
+/// How long `basic.get` waits for a delivery before asking the cluster whether one is in flight.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// After this many checks the queue counts as empty.
+/// After this many checks for an in-flight delivery, `basic.get` reports the queue as empty.
 const CHECKS_MAX: usize = 200;
-/// How long to wait for the whole queue's message count before using only the partitions that
-/// respond.
+/// How long `basic.get` waits for the whole queue's message count. After that, it uses only the
+/// partitions that respond.
 const COUNT_WAIT: Duration = Duration::from_secs(2);
 /// How long to wait for the next partition to respond before treating the remaining ones as empty.
 const PARTITION_WAIT: Duration = Duration::from_secs(5);
@@ -61,9 +61,9 @@ impl Consumers {
         self.get_from(&queue, None, further, no_ack).await
     }
 
-    /// Tries one partition at a time, since credit in all of them would lease a message in each. If
-    /// `counted` is `None`, a partition may be down, so the partitions are tried in the order in
-    /// which they respond.
+    /// Serves `basic.get` from a partitioned queue. Tries one partition at a time, since credit in
+    /// every partition would lease a message in each. If `counted` is `None`, a partition may be
+    /// down, so the fastest to respond is tried first.
     async fn get_from_any(
         &mut self,
         name: &str,
@@ -141,7 +141,8 @@ impl Consumers {
                 *id
             }
             None => {
-                // With total order, an idle session would keep other consumers waiting.
+                // Do not keep the session open on a totally ordered queue: an idle session would
+                // keep other consumers waiting.
                 let order = queue
                     .info
                     .default_subscription

@@ -39,8 +39,8 @@ pub(super) struct Consumers {
     last_tag: u64,
     /// Deliveries settled in the open transaction, by delivery tag.
     deferred: BTreeMap<u64, (Settlement, Held)>,
-    /// `no-ack` deliveries not yet written to the socket. Each is acknowledged once the outbox has
-    /// been written up to its offset.
+    /// `no-ack` deliveries not yet written to the socket, each with its end offset in the output. A
+    /// delivery is acknowledged once the socket has been written up to that offset.
     unwritten: VecDeque<(u64, Held)>,
     /// The prefetch for each new consumer, and for the whole channel. 0 means no limit.
     prefetch: u16,
@@ -50,7 +50,7 @@ pub(super) struct Consumers {
 struct Source {
     session: Consumer<Bytes, Raw>,
     queue: Arc<str>,
-    /// Set if the session is limited to one partition, as those of `basic.get` are.
+    /// The partition that the session is limited to, if any. `basic.get` uses such sessions.
     partition: Option<u32>,
     /// The session's name in listings.
     name: String,
@@ -78,8 +78,8 @@ enum State {
         no_ack: bool,
         prefetch: u16,
     },
-    /// Serves `basic.get`. The session ends once it holds no deliveries or, with `lingers`, at the
-    /// next timer tick after that.
+    /// The session serves `basic.get`, and ends once it holds no deliveries. With `lingers`, it
+    /// stays open until the next timer tick.
     Polling {
         lingers: bool,
     },

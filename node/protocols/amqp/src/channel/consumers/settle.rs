@@ -83,7 +83,7 @@ impl Consumers {
         }
     }
 
-    /// Waits until the next request sees the effect of all settles so far.
+    /// Waits until all settles so far are applied, so that the next request sees their effect.
     pub(crate) async fn await_settles(&mut self) {
         self.acknowledge_written(self.shared.outbox.written_bytes());
         self.end_finished_sessions(false);
@@ -122,8 +122,8 @@ impl Consumers {
         )))
     }
 
-    /// Adds the deferred acks and rejects to a transaction. Requeues follow the commit, which is
-    /// safe because a crash also requeues those messages.
+    /// Adds the deferred acks and rejects to a transaction. Requeues are sent after the commit. A
+    /// crash in between is harmless, because it also requeues those messages.
     pub(crate) fn add_deferred(&self, transaction: Transaction) -> Transaction {
         self.deferred
             .values()

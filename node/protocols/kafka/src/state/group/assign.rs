@@ -40,8 +40,8 @@ impl LiveGroup {
         self.mark_dirty();
     }
 
-    /// Moves a member one step towards its target assignment. It gets a partition only after the
-    /// previous owner has reported releasing it.
+    /// Moves a member one step towards its target assignment. The member gets a partition only
+    /// after the previous owner has reported releasing that partition.
     pub(crate) fn reconcile(&mut self, id: &str, owned: Option<&BTreeSet<Partition>>) {
         let Some(before) = self.group.members.get(id) else {
             return;
@@ -144,7 +144,8 @@ fn assign_uniformly(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec
         .collect();
     let mut loads = vec![0; members.len()];
     owners.values().for_each(|at| loads[*at] += 1);
-    // Assign the partitions without an owner first, since that may make moving others unnecessary.
+    // Assign the partitions without an owner first. That alone may balance the group, so that no
+    // owned partition has to move.
     let mut may_move = false;
     let mut has_moved = true;
     while has_moved {

@@ -1,7 +1,8 @@
 //! The classic group protocol: all members join, one of them assigns, and all fetch their
 //! assignments.
 //!
-//! Protocol types and assignments are opaque, as Kafka Streams and Connect need them.
+//! The coordinator treats protocol types and assignments as opaque, because Kafka Streams and
+//! Connect define their own.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ pub(crate) enum Phase {
     /// The group is stable or empty.
     #[default]
     Stable,
-    /// Ends once all members have joined, but not before `earliest` or after `latest`.
+    /// Waiting for members to join. The phase ends once all have joined, but no sooner than
+    /// `earliest` and no later than `latest`.
     Joining { earliest: Instant, latest: Instant },
     /// The leader must send the assignments by this deadline.
     Syncing(Instant),
@@ -51,7 +53,8 @@ pub(crate) struct Join {
 pub(crate) struct Waiters {
     joining: BTreeMap<String, Sender<Result<Joined, Code>>>,
     syncing: BTreeMap<String, Sender<Result<Bytes, Code>>>,
-    /// Member ids that were handed out, each with its deadline for joining.
+    /// Member ids that were issued to clients that have not joined yet, each with its deadline for
+    /// joining.
     promised: BTreeMap<String, Instant>,
 }
 
@@ -150,8 +153,8 @@ impl LiveGroup {
         match (self.phase, is_same, replaced.is_some()) {
             (Phase::Stable, true, true) => {
                 self.mark_dirty();
-                // Before JoinGroup version 9, do not tell a returning leader that it leads, because
-                // it would compute new assignments.
+                // Before `JoinGroup` version 9, do not tell a restarted group leader that it leads.
+                // It would compute new assignments, and cannot be told to skip that.
                 let joined = self.join_response(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
                 let joined = if skips_assignment {
@@ -434,7 +437,7 @@ impl LiveGroup {
             self.advance_rebalance();
             return Ok(());
         }
-        // An administrator's request has no member id, so look it up by the instance id.
+        // An administrator's request has no member id, so find the member by its instance id.
         let id = if id.is_empty() {
             self.static_member_id(instance).unwrap_or_default()
         } else {

@@ -38,12 +38,12 @@ pub(crate) struct Group {
     pub(crate) name: String,
     #[prost(enumeration = "Kind", tag = "2")]
     pub(crate) kind: i32,
-    /// A classic group's generation, or another group's epoch.
+    /// The generation of a classic group, or the epoch of a consumer or share group.
     #[prost(int32, tag = "3")]
     pub(crate) generation: i32,
     #[prost(string, tag = "4")]
     pub(crate) protocol_type: String,
-    /// A classic group's protocol, or another group's assignor.
+    /// The protocol of a classic group, or the assignor of a consumer or share group.
     #[prost(string, tag = "5")]
     pub(crate) protocol: String,
     #[prost(string, tag = "6")]
@@ -64,14 +64,14 @@ pub(crate) struct Group {
     /// The topics in which a share group has created its subscription.
     #[prost(string, repeated, tag = "12")]
     pub(crate) shared: Vec<String>,
-    /// For each topic in `shared`, the identity of that subscription. Older releases did not store
-    /// it.
+    /// For each topic in `shared`, the identity of the subscription that the group created there.
+    /// Older releases did not store identities.
     #[prost(btree_map = "string, message", tag = "13")]
     pub(crate) created: BTreeMap<String, Created>,
 }
 
-/// Identifies a subscription that a share group created, among others that had its name; see
-/// [`quorate_machine::read::sub_identity`].
+/// Distinguishes the subscription that a share group created from other subscriptions with the same
+/// name; see [`quorate_machine::read::sub_identity`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Created {
     #[prost(uint64, repeated, tag = "1")]
@@ -186,7 +186,8 @@ pub(crate) fn millis(ms: u32) -> Duration {
 }
 
 impl LiveGroup {
-    /// Restarts all session timers, since the members may have been searching for this coordinator.
+    /// Creates the in-memory state of a loaded group. All session timers restart, since the members
+    /// may have spent their timeout searching for this coordinator.
     pub(crate) fn new(name: &str, group: Group, exists: bool, share: Share) -> Self {
         let now = Instant::now();
         let sessions = group
