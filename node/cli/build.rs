@@ -19,7 +19,8 @@ fn main() {
 }
 
 fn head_commit() -> Option<String> {
-    // An unpacked source archive may lie inside another project's repository.
+    // Check that the Git repository is Quorate's own. An unpacked source archive may lie inside
+    // another project's repository.
     git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "node/cli/")?;
     let branch = git(&["symbolic-ref", "HEAD"]);
     for file in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {

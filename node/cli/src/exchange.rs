@@ -180,7 +180,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let found: Vec<_> = match topology.bindings_from(&args.exchange).await {
                 Ok(all) => all.into_iter().filter(is_it).collect(),
                 Err(error) if error.reason() == Some(&Reason::UnknownExchange) => Vec::new(),
-                // A user may remove a binding from an exchange that it can no longer see.
+                // The bindings cannot be listed, so try the given one. A user may remove a binding
+                // even after losing the right to see its exchange.
                 Err(_) => vec![args.binding()],
             };
             if found.is_empty() {

@@ -440,7 +440,8 @@ fn main() -> ExitCode {
         };
         Err(outage::explain_failure(advice::adapt_hint(failure, &typed), options).await)
     });
-    // A read of standard input cannot be interrupted; the process does not wait for it.
+    // Do not wait for the runtime's threads, because a read of standard input cannot be
+    // interrupted.
     runtime.shutdown_background();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

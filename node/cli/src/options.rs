@@ -162,8 +162,8 @@ impl Options {
             })
     }
 
-    /// Reads the user's password. It is cached, so that the second client that diagnoses a failed
-    /// command does not prompt again.
+    /// Reads the user's password. The password is cached, because diagnosing a failed command
+    /// creates a second client and must not prompt again.
     fn password(&self) -> Result<String, Failure> {
         static GIVEN: OnceLock<Result<String, Failure>> = OnceLock::new();
         GIVEN

@@ -161,7 +161,8 @@ pub(super) async fn all_partitions_of(client: &Client, queue: &str) -> Result<Ve
     Ok(Part::all(client, count_partitions(client, queue).await?))
 }
 
-/// Warns about a queue's unresponsive partitions, unless the set is still `known`. Updates `known`.
+/// Warns about a queue's unresponsive partitions, unless they are the same ones as in `known`.
+/// Stores them in `known` for the next call.
 pub(super) async fn warn_if_missing(
     client: &Client,
     queue: &str,
@@ -233,8 +234,8 @@ impl OfQueue {
         }
     }
 
-    /// Clients for the partition in `--partition`, or else for all. A command that takes a position
-    /// must name one.
+    /// Clients for the partition in `--partition`, or else for all partitions. A command that takes
+    /// a position must name its partition.
     pub(super) async fn each(
         self,
         client: &Client,
@@ -309,8 +310,8 @@ pub(super) async fn warn_on_first_data_shard<T>(
     let layout = client.cluster().layout().await;
     let had_none = layout.is_ok_and(|layout| layout.shards.iter().all(|shard| shard.id == 0));
     let outcome = Box::pin(change).await;
-    // Check even after a failure, which may have created some shards. Use the namespaces, because
-    // the layout could be stale.
+    // Check even after a failure, since the change may still have created some shards. Look at the
+    // namespaces, because the layout could be stale.
     if had_none
         && let Ok(namespaces) = client.namespaces().list_details().await
         && namespaces

@@ -189,7 +189,8 @@ async fn check(args: NewVersion) -> Result<(), Failure> {
     let schema = args.read()?;
     let schemas = args.options.connect().await?.schemas();
     schemas.check(&args.subject, &schema).await?;
-    // A mistyped subject is compatible with everything, so say that it is new.
+    // A subject that does not exist is compatible with every schema. Say that it is new, in case
+    // the name is mistyped.
     let is_new = match schemas.get(&args.subject, None).await {
         Err(error) if error.reason() == Some(&Reason::UnknownSchema) => true,
         found => found.map(|_| false)?,
@@ -405,8 +406,8 @@ fn read_file(file: &Path, format: Option<SchemaFormat>, action: &str) -> Result<
         let problem = format!("cannot tell the language of {path}");
         return Err(Failure::usage(problem, action));
     };
-    // Read more than the schema size limit, because a byte order mark and CRLF line ends do not
-    // count towards it.
+    // Read more than the schema size limit, because a byte order mark and the CR of CRLF line ends
+    // do not count towards the limit.
     let limit = 4 * SCHEMA_BYTES_MAX as u64;
     let text = match file == Path::new("-") {
         true => text::read(std::io::stdin(), limit),

@@ -200,8 +200,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-/// Pins a shard's leader after a manual transfer, so that balancing does not undo it. The transfer
-/// has succeeded, so a failure is only a warning.
+/// Pins a shard's leader after a manual transfer, so that balancing does not undo the transfer. The
+/// transfer has already succeeded, so a failure to pin is only a warning.
 pub(crate) async fn pin_leader(client: &Client, id: u32, leader: &str) {
     let cluster = client.with_timeout(LOOKUP_MAX).cluster();
     if let Err(error) = cluster.pin_shard(id, Some(leader)).await {
@@ -234,7 +234,8 @@ async fn await_move(cluster: &Cluster, id: u32, to: &String) -> Result<Layout, F
     }
 }
 
-/// Waits without a timeout until `is_done` accepts the layout. Warns about anything that delays it.
+/// Waits without a timeout until `is_done` accepts the layout. Warns about anything that prolongs
+/// the wait.
 pub(crate) async fn wait_for_layout(
     cluster: &Cluster,
     is_done: impl Fn(&Layout) -> bool,

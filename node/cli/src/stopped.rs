@@ -10,8 +10,8 @@ use quorate_storage::{DataDir, Error, shard_dirs};
 
 use super::Failure;
 
-/// The production components, except that corruption is an ordinary error instead of a fatal one:
-/// no guarantee depends on this process.
+/// The production components, except that corruption is an ordinary error instead of a fatal one.
+/// That is safe because no guarantee depends on an offline tool.
 pub(super) fn offline_components() -> Components {
     Components {
         on_fatal: Arc::new(|_| {}),
@@ -19,7 +19,8 @@ pub(super) fn offline_components() -> Components {
     }
 }
 
-/// The directory of a shard's replica. `path` is a data directory, or that of the replica.
+/// The directory of a shard's replica. `path` may be a node's data directory, or already the
+/// replica's directory.
 pub(super) fn replica_path(path: &Path, shard: u32) -> PathBuf {
     let prefix = format!("{shard}.aside-");
     let is_aside = path

@@ -153,7 +153,8 @@ pub(crate) async fn login(args: Login) -> Result<(), Failure> {
     fs::create_dir_all(&dir)
         .map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "check the directory"))?;
     let token = users.new_token(&me.name);
-    // The token's first characters make the name unique, and reveal nothing about the rest.
+    // Use the token's first characters to make the name unique. They reveal nothing about the rest
+    // of the token.
     let name = format!("login-{}", &token.as_str()[4..12]);
     let path = dir.join(format!("{name}.token"));
     let adding = users.add_token(&me.name, &name, &token, Some(ttl));

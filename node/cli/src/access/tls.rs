@@ -138,8 +138,9 @@ pub(crate) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(),
     write_certificate_and_key(dir, CA, &key, &certificate.pem())
 }
 
-/// Issues a certificate with the CA in `dir`: for a node reachable at `hosts`, or for a client if
-/// that is `None`. `named` lists the nodes or the user. Returns the cluster's name.
+/// Issues a certificate with the CA in `dir`, and returns the cluster's name. With `hosts`, it is a
+/// certificate for nodes reachable there; otherwise for a client. `named` lists the nodes or the
+/// user.
 pub(crate) fn issue_certificate(
     dir: &Path,
     name: &str,
@@ -184,8 +185,8 @@ pub(crate) fn issue_certificate(
     Ok(cluster.to_owned())
 }
 
-/// The CA certificate's parameters. They are built again for each signature, to identify the
-/// issuer, so only the dates may vary between calls.
+/// The CA certificate's parameters. Issuing a certificate builds them again to identify the issuer,
+/// so only the dates may vary between calls.
 fn authority_params(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
     params.distinguished_name = common_name(&format!("authority of {cluster}"));

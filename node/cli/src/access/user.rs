@@ -14,7 +14,7 @@ use crate::output::table::table;
 use crate::output::{Format, print_done, print_json, print_table};
 use crate::units::rfc3339;
 
-/// From this format version on, the user who deletes another inherits that user's bindings.
+/// From this format version on, a deleted user's bindings pass to the user who deleted it.
 const HEIRS_VERSION: u32 = 6;
 
 #[derive(clap::Subcommand)]

@@ -18,7 +18,8 @@ use object_store::{
 
 /// Minimum size of an upload part. Each part is a request with its own timeout.
 const PART_BYTES: u64 = 8 << 20;
-/// Half of S3's limit on parts per object, because a backup's size is only an estimate.
+/// The number of parts that an upload aims not to exceed. It is half of S3's limit, because a
+/// backup's size is only an estimate.
 const PARTS_MAX: u64 = 5_000;
 
 /// Timeout of a whole download. A stalled download fails much sooner.
@@ -38,7 +39,7 @@ impl Object {
     fn from_builder(builder: AmazonS3Builder, bucket: &str, key: &str) -> io::Result<Self> {
         super::install_crypto();
         check_settings(bucket).map_err(io::Error::other)?;
-        // Some stores lack the bulk delete request.
+        // Disable bulk deletes, because some S3-compatible stores lack them.
         let builder = builder
             .with_bucket_name(bucket)
             .with_disable_bulk_delete(true);
@@ -60,8 +61,8 @@ impl Object {
         ))
     }
 
-    /// Downloads an object in one request, because some stores mishandle `Range`. That header is
-    /// used only to resume a broken download.
+    /// Downloads an object in one request, because some stores mishandle `Range`. `Range` is used
+    /// only to resume a broken download.
     pub(super) async fn read(
         bucket: &str,
         key: &str,
@@ -105,8 +106,8 @@ impl Object {
     }
 }
 
-/// A credential provider that rejects control characters in what a metadata or token service
-/// returns, like the check of the `AWS_…` variables.
+/// A credential provider that rejects credentials with control characters. It checks what a
+/// metadata or token service returns; the `AWS_…` variables are checked separately.
 #[derive(Debug)]
 struct Checked(AwsCredentialProvider);
 
@@ -131,7 +132,7 @@ impl CredentialProvider for Checked {
     }
 }
 
-/// Rejects the settings on which object_store panics when it builds a request.
+/// Rejects the settings that would make `object_store` panic when it builds a request.
 pub(super) fn check_settings(bucket: &str) -> Result<(), String> {
     if !bucket
         .bytes()

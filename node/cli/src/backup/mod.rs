@@ -27,7 +27,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 
 /// Chooses the TLS implementation of the HTTP client.
 pub(crate) fn install_crypto() {
-    // This fails if a provider is already installed.
+    // Ignore the error, which only means that a provider is already installed.
     #[expect(
         deprecated,
         reason = "said of ring for its lack of post-quantum key exchange"

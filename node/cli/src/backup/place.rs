@@ -87,8 +87,8 @@ impl Place {
             .boxed()
     }
 
-    /// Writes a backup, verifying it as it streams. An existing one is replaced only if the new one
-    /// is complete and valid.
+    /// Writes a backup, verifying it as it streams. An existing backup is replaced only if the new
+    /// one is complete and valid.
     pub(super) async fn write(
         &self,
         mut backup: BoxStream<'_, Result<Bytes, Failure>>,

@@ -79,8 +79,8 @@ Examples:
     },
 }
 
-/// In `bench transact`, producers pause when the backlog reaches twice `--depth` per worker, or
-/// this many messages if that is more.
+/// In `bench transact`, producers pause when the backlog reaches twice `--depth` per worker. This
+/// constant is the lower bound of that backlog limit.
 const WAITING_MIN: u32 = 512;
 
 /// If consumers receive nothing for this long, the missing messages count as lost.
@@ -359,8 +359,8 @@ async fn count_stored(client: &Client, names: &[String]) -> Result<u64, Failure>
     Ok(length)
 }
 
-/// Deletes the workers' KV keys and the queues, including those whose creation had an unknown
-/// outcome.
+/// Deletes the workers' KV keys and the benchmark's queues. This includes any queue whose creation
+/// had an unknown outcome.
 async fn clean_up(
     client: &Client,
     args: &Args,

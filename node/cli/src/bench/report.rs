@@ -21,8 +21,8 @@ pub(super) struct Report {
     end_to_end: Percentiles,
     /// Commit latency, for the transaction workload.
     pub(super) commit: Percentiles,
-    /// Whether the received messages passed verification. Without consumers, whether the stored
-    /// count matches.
+    /// Whether the received messages passed verification. Without consumers, whether the queues
+    /// hold the expected number of messages.
     pub(super) verified: bool,
 }
 
@@ -101,7 +101,8 @@ impl Report {
             "errors": self.errors,
             "verified": self.verified,
         });
-        // The backlog is published before the measurement, so its latencies are meaningless.
+        // Omit confirmation latencies for the receive workload. Its backlog is published before the
+        // measurement begins.
         if !matches!(self.work, Work::Receive(_)) {
             object["confirm_us"] = percentiles_json(self.confirm);
         }

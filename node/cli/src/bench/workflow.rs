@@ -189,7 +189,8 @@ impl Consumer for Worker {
             if is_versioned {
                 step = step.require_version(key, self.versions[at].get(nth).copied().unwrap_or(0));
             }
-            // Give the follow-up message the same key, so that it stays in this partition.
+            // Give the follow-up message the delivery's key, so that the follow-up stays in the
+            // same partition.
             let kept = delivery
                 .partition()
                 .map(|_| delivery.meta.key.clone())

@@ -27,11 +27,11 @@ use super::timeline::{Kind as Event, Place, Timeline};
 
 /// While workers are paused, the longest wait for their replacements' first acknowledgement.
 const TAKEOVER_MAX: Duration = Duration::from_secs(8);
-/// After that first acknowledgement, the longest that replacement workers run before the paused
-/// workers resume.
+/// How long replacement workers may run after their first acknowledgement, before the paused
+/// workers are resumed.
 const HEAD_START_MAX: Duration = Duration::from_secs(2);
-/// Replacement workers count as finished after this long without an acknowledgement. Resumed
-/// workers get the same time.
+/// Replacement workers count as finished after this long without an acknowledgement. The same
+/// applies to resumed workers.
 const IDLE: Duration = Duration::from_millis(400);
 /// Maximum number of writes remembered to distinguish retries from first attempts.
 const WRITES_MAX: usize = 1_000_000;
@@ -51,8 +51,8 @@ struct Progress {
     waiting: Vec<(Fault, u64)>,
     injected: Vec<Fault>,
     active: Option<Active>,
-    /// The leader and the consumer sessions when the fault began, for [`Faults::finish`] to
-    /// recover.
+    /// The leader and the consumer sessions at the time the fault began. [`Faults::finish`] needs
+    /// them to recover from the fault.
     struck: Option<(Option<usize>, Sessions)>,
     writes: BTreeSet<(bool, u64, u64)>,
     /// Whether workflow runs are forced to replay after every write to their journal.
@@ -143,7 +143,7 @@ impl Faults {
     }
 
     /// Counts the messages that can trigger each kind of fault. Starts a fault that is due, unless
-    /// one is active.
+    /// another fault is active.
     fn trigger(
         &self,
         occurred: &[(Kind, usize)],
@@ -213,8 +213,8 @@ impl Faults {
         }
         self.acknowledgements
             .fetch_add(is_ack.into(), Ordering::Relaxed);
-        // Fake a full queue only on a first attempt. A refusal promises that nothing was stored,
-        // which may be false for a retry.
+        // Fake a full queue only on a write's first attempt. A refusal promises that nothing was
+        // stored, and for a retry an earlier attempt may have been stored.
         let fillable = write
             .queue_to_report_full(state)
             .filter(|_| is_first_attempt);
@@ -368,14 +368,15 @@ impl Faults {
             "workers paused past their leases; replacements started",
             held,
         );
-        // The paused workers' connections would time out, so reset them. Running clients reconnect.
+        // Reset all client connections, since those of the paused workers would otherwise have to
+        // time out. Running clients reconnect.
         let sessions = stage.sessions();
         let since = Instant::now();
         stage.nodes.reset_clients(false);
         stage.workers_gateway.kill();
         stage.end_abandoned(&sessions, since).await;
-        // Pause the user's check at the next acknowledgement, so that it cannot pass before the
-        // paused workers have resumed.
+        // Pause the user's check command at the next acknowledgement, so that the check cannot pass
+        // before the paused workers have resumed.
         self.progress
             .lock()
             .active
@@ -405,8 +406,8 @@ impl Faults {
     }
 }
 
-/// Injects the part of a fault that must happen before its command continues. Returns the text for
-/// the timeline.
+/// Injects the part of a fault that must happen before the triggering command continues. Returns
+/// the text for the timeline.
 fn inject(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
     Some(match kind {
         Kind::KillBeforeAck | Kind::KillAfterAck | Kind::KillBeforeStep | Kind::KillAfterStep => {

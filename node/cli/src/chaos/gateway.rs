@@ -77,7 +77,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// Kills the gateway, which then neither retries its requests nor ends its sessions.
+    /// Kills the gateway as a crash would: its requests are not retried, and its sessions are not
+    /// closed.
     pub(super) fn kill(&self) {
         self.runtime
             .lock()

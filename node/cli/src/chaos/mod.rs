@@ -185,7 +185,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let given = search.args.faults.clone();
     for seed in (first..=u64::MAX).take(seeds as usize) {
         let mut plan = given.clone().unwrap_or_else(|| Plan::draw(seed, &kinds));
-        // Every other seed also replays workflows. That has no effect if the test has no workflow.
+        // Every other seed also injects the `Replay` fault. That fault has no effect if the test
+        // has no workflow.
         if given.is_none() && search.args.only.is_empty() && seed % 2 == 1 {
             plan.0.push(Fault::replay());
         }

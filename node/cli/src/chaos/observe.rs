@@ -1,4 +1,4 @@
-//! Extracts, from the cluster's commands, replies and effects, which messages each one affects.
+//! Finds out which messages each of the cluster's commands, replies and effects concerns.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use super::timeline::{Kind, Place, Timeline};
 
 /// The messages that one client command settles and publishes.
 pub(super) struct Write {
-    /// When the command was proposed. The timeline uses this because the reply comes after the
-    /// deliveries that the command causes.
+    /// When the command was proposed. The timeline uses this time, because the reply arrives only
+    /// after the deliveries that the command causes.
     proposed: Instant,
     namespace: String,
     pub settles: Vec<(Outcome, Place)>,
@@ -195,8 +195,8 @@ impl Write {
         self.batches.iter().map(|batch| batch.lengths.len()).sum()
     }
 
-    /// A queue that the `FillQueue` fault may report as full: any target of a command that also
-    /// settles messages, otherwise a target that rejects publishes at its limit.
+    /// A queue that the `FillQueue` fault may report as full. If the command also settles messages,
+    /// any target queue qualifies. Otherwise only a queue that rejects publishes at its limit does.
     pub(super) fn queue_to_report_full(&self, state: &State) -> Option<&str> {
         let rejects = |queue: &str| {
             read::queue(&state.read(), &self.namespace, queue)
@@ -272,8 +272,8 @@ impl Write {
             (0..u64::from(count)).map(move |at| (first != 0).then_some((first + at, duplicate)))
         };
         let positions = Vec::from_iter(positions.iter().flat_map(each));
-        // If routing gave this queue only some of the batch's messages, their contents are recorded
-        // later, on delivery.
+        // If routing gave this queue only some of the batch's messages, it is not known which.
+        // Their contents are then recorded later, on delivery.
         let batch = self
             .batches
             .get(*nth as usize)
@@ -342,7 +342,8 @@ pub(super) fn record_deliveries(
     is_any
 }
 
-/// The first few messages that each consumer holds. It is probably working on one of them.
+/// The first few messages that each consumer holds. The consumer is probably working on one of
+/// them.
 pub(super) fn messages_in_progress(state: &State) -> Vec<Place> {
     let state = state.read();
     let mut places = Vec::new();

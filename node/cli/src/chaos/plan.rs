@@ -81,8 +81,8 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub kind: Kind,
-    /// Which occurrence of its trigger starts the fault. If another fault is active then, a later
-    /// occurrence does.
+    /// Which occurrence of the trigger starts the fault. If another fault is active at that time,
+    /// the fault starts at a later occurrence.
     pub at: u64,
     /// Only workflow steps with this name trigger the fault, such as `reserve` or `reserve#2`.
     pub step: Option<String>,
@@ -98,8 +98,8 @@ impl Plan {
     /// too.
     pub(super) fn draw(seed: u64, kinds: &[Kind]) -> Self {
         let mut state = seed;
-        // SplitMix64, implemented here because a library's generator may change, and with it the
-        // plan of every seed.
+        // This is SplitMix64. It is implemented here because a library's generator could change,
+        // and that would change the plan of every seed.
         let mut below = |end: usize| {
             state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

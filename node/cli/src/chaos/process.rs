@@ -15,9 +15,9 @@ use rustix::process::{
 use tempfile::TempDir;
 
 /// A shell script that starts a watchdog in the process group, then execs the command with the
-/// random marker `$1` in its environment. When our end of its pipe closes, even because we were
-/// killed, the watchdog kills the marked processes and the group. While it lives, the group's id
-/// cannot go to another process.
+/// random marker `$1` in its environment. The watchdog waits for this process to close its pipe, or
+/// to die. It then kills the marked processes and the group. While the watchdog lives, no other
+/// process can get the group's id.
 const WRAPPER: &str = r#"exec 3<&0 </dev/null
 ( (trap '' HUP INT TERM; read -r _ <&3
    kill -s KILL $(grep -lsF "$1" /proc/[0-9]*/environ | cut -d/ -f3) 0) >/dev/null 2>&1 & )
@@ -44,8 +44,8 @@ pub(super) type Environment = Vec<(&'static str, OsString)>;
 pub(super) struct Group {
     leader: Child,
     mark: String,
-    /// Whether the process group leader has been reaped, after which another process may reuse its
-    /// id.
+    /// Whether the process group's leader has been reaped. After that, another process may reuse
+    /// the leader's id.
     has_ended: bool,
 }
 
@@ -90,8 +90,9 @@ impl Group {
     /// has ended.
     pub(super) fn signal(&self, signal: Signal) {
         let group = Pid::from_child(&self.leader);
-        // Signal the group first, because finding escaped descendants takes time. Stop it rather
-        // than kill it, so that they can still be found through their parents.
+        // Signal the process group first, because finding descendants outside it takes time. For
+        // `KILL`, only stop the group for now, so that those descendants can still be found through
+        // their parents.
         let _ = kill_process_group(
             group,
             if signal == Signal::KILL {
@@ -205,15 +206,15 @@ pub(super) fn shell(line: &str) -> Vec<OsString> {
     ["/bin/sh", "-c", line].map(OsString::from).into()
 }
 
-/// Makes orphaned descendants our children, so that we find them.
+/// Makes this process the parent of its orphaned descendants, so that it can find and kill them.
 pub(super) fn adopt_orphans() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_child_subreaper(Some(getpid()))?;
     Ok(())
 }
 
-/// Kills and reaps leftover child processes, except those in `spared`, which were started before
-/// the user's commands.
+/// Kills and reaps leftover child processes. `spared` lists the children to keep: those started
+/// before the user's commands.
 pub(super) fn kill_orphans(spared: &[Pid]) {
     while let Some(child) = children().into_iter().find(|child| !spared.contains(child)) {
         if kill_process(child, Signal::KILL)

@@ -70,8 +70,9 @@ impl<'a> Report<'a> {
             .filter(move |it| is_general(it) || it.messages.iter().any(&is_shown))
     }
 
-    /// Returns the faults, the events of the followed messages and the redeliveries of all others.
-    /// If there are too many, it omits the least informative and returns their count.
+    /// Returns the faults, the events of the followed messages and the redeliveries of all other
+    /// messages. If there are too many events, the least informative are omitted. Also returns the
+    /// number omitted.
     fn short_timeline(&self) -> (Vec<&Event>, usize) {
         let rank = |event: &Event| {
             let followed = self

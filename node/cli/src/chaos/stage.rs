@@ -1,4 +1,4 @@
-//! The cluster, gateways and processes of one chaos trial, which faults act on.
+//! The cluster, gateways and processes of one chaos trial. Faults act on these.
 
 use std::ffi::OsString;
 use std::io;
@@ -17,13 +17,14 @@ use super::gateway::Gateway;
 use super::process::{self, Environment, Group};
 
 pub(super) const POLL: Duration = Duration::from_millis(20);
-/// A running client reconnects within this time, so a session still without a stream belongs to a
-/// dead worker.
+/// A running client reconnects within this time. A consumer session that still has no stream
+/// afterwards belongs to a dead worker.
 const RECONNECT: Duration = Duration::from_millis(700);
 
 pub(super) struct Stage {
     pub nodes: Nodes,
-    /// The AMQP gateway of the workers. It is separate, so that it can be killed with them.
+    /// The workers' own AMQP gateway. It is separate from the check's gateway, so that it can be
+    /// killed together with the workers.
     pub workers_gateway: Gateway,
     pub checks_gateway: Gateway,
     pub workers: Mutex<Vec<Worker>>,
@@ -89,7 +90,8 @@ impl Stage {
             ("QUORATE_HTTP_URL", self.nodes.http_url().into()),
             ("QUORATE_AMQP_URL", gateway.url()?.into()),
             ("QUORATE_CHAOS_DIR", self.scratch.clone().into()),
-            // A killed worker would lose its buffered output.
+            // Disable Python's output buffering, since a killed worker would lose its buffered
+            // output.
             ("PYTHONUNBUFFERED", "1".into()),
         ];
         Group::start(
@@ -160,9 +162,9 @@ impl Stage {
         )
     }
 
-    /// Ends the given sessions whose worker is gone, without waiting for their timeout. This does
-    /// not count as a failed attempt. An HTTP receive has no stream to lose, so its lease simply
-    /// expires.
+    /// Ends those of `sessions` whose worker is gone, without waiting for the session timeout.
+    /// Their messages do not count a failed attempt. An HTTP receive has no stream to lose, so its
+    /// lease simply expires.
     pub(super) async fn end_abandoned(&self, sessions: &Sessions, since: Instant) {
         sleep(RECONNECT.saturating_sub(since.elapsed())).await;
         for (_, shard) in self.nodes.leaders() {

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::timeline::{Content, Kind, Place, Reason, Timeline};
 
 const REPEATED_MAX: usize = 4;
-/// The report also shows up to this many messages that a fault targeted but did not repeat.
+/// The report also shows messages that a fault targeted, but that were not redelivered or
+/// duplicated. This many are always allowed, and more if few messages were repeated.
 const OTHERS_MAX: usize = 2;
 
-/// Chooses the messages to follow. Repeated messages come first, and among them those that the
-/// check's `output` singles out.
+/// Chooses the messages that the report follows. Redelivered and duplicated messages come first.
+/// Among those, messages mentioned in the check's `output` are preferred.
 pub(super) fn choose<'a>(
     timeline: &Timeline,
     affected: &BTreeMap<&'a Place, Reason>,

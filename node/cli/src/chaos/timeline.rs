@@ -96,7 +96,7 @@ pub(super) enum Reason {
     Hit,
     /// The message's queue got the same body again after a fault.
     Duplicate,
-    /// The message was redelivered after a later one with the same key had been settled. Both
+    /// The message was redelivered after a later message with the same key had been settled. Both
     /// messages get this reason.
     Reordered,
     Redelivered,

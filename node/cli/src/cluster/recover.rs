@@ -85,8 +85,8 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
     {
         return Ok(cluster.recover(name).await?);
     }
-    // Shard 0 must record the recovery in the catalogue at once. Otherwise replacement replicas
-    // could serve beside the recovered one.
+    // Require a quorum in shard 0, because it must record the recovery in the catalogue at once.
+    // Otherwise replacement replicas could serve beside the recovered one.
     if layout.shards[0].tolerance < 0 {
         return Err(Failure::new(
             "shard 0 has no quorum",
@@ -107,8 +107,8 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
         })
 }
 
-/// Connects to a shard's replicas. Tries twice, because a node restarts when it is recovered for
-/// shard 0.
+/// Connects to a shard's replicas. Tries twice for a data shard, because a node may still be
+/// restarting from the recovery of shard 0.
 async fn connect_to_shard(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
     if id != 0 {
         if let Ok(found) = find_replicas(id, options).await {
@@ -119,8 +119,8 @@ async fn connect_to_shard(id: u32, options: &Options) -> Result<(Cluster, Layout
     find_replicas(id, options).await
 }
 
-/// Connects to the nodes that have a replica of the shard. Only they can answer for it, and the
-/// configured endpoints may include none of them.
+/// Connects to the nodes that have a replica of the shard. Only those nodes can answer for the
+/// shard, and the configured endpoints may include none of them.
 async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
     let client = options.client()?;
     let layout = match client

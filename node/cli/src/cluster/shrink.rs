@@ -40,8 +40,8 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
     }
 }
 
-/// Moves the replicas of data shards off these nodes. All are marked as leaving first, so that no
-/// replica moves between them.
+/// Moves the replicas of data shards off these nodes. All the nodes are marked as leaving first, so
+/// that no replica moves from one of them to another.
 async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
     // An older server has no data shards, and does not know the calls below.
     if cluster

@@ -14,7 +14,8 @@ use crate::units::{human_size, ms};
 
 /// Exit code when a shard has no quorum, for scripts.
 const NO_QUORUM: u8 = 4;
-/// Smaller clock skew is shown only in JSON, because part of it may be the answering node's lag.
+/// The smallest clock skew that the text output reports. Smaller skew is shown only in JSON,
+/// because it may partly be the answering node's lag.
 const CLOCK_SHOWN_MS: u64 = 5000;
 
 pub(crate) async fn run(
@@ -179,7 +180,8 @@ fn print_warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), F
     Ok(())
 }
 
-/// Compares a replica's state digest with the others taken at the same log index.
+/// Compares a replica's state digest with the digests that other replicas took at the same log
+/// index.
 fn digest_verdict(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
     let is_comparable = |one: &&ReplicaStatus| {
         (one.shard, one.digest_index) == (replica.shard, replica.digest_index)

@@ -104,8 +104,8 @@ fn shard_suffix(shard: u32) -> String {
     }
 }
 
-/// The named node's replicas, or all replicas. Selecting all requires all to be reachable, because
-/// maintenance takes a replica out of service and may stop it.
+/// Selects the named node's replicas, or all replicas if no node is named. In the second case every
+/// replica must be reachable, because maintenance takes a replica out of service and may stop it.
 async fn select_replicas(
     cluster: &Cluster,
     name: Option<String>,
@@ -116,7 +116,7 @@ async fn select_replicas(
         name.as_ref().is_none_or(|name| *name == one.name) && shard.is_none_or(|id| id == one.shard)
     });
     if replicas.is_empty() {
-        // Pass the selection on unchanged, so that the server reports the error.
+        // Pass the selection on unchanged, so that the server reports why nothing matches.
         return Ok(vec![(name.unwrap_or_default(), shard.unwrap_or(0))]);
     }
     if let Some(away) = replicas

@@ -31,9 +31,9 @@ section! {
 }
 
 section! {
-    /// A namespace in a definitions file. If `quotas` is omitted, an import leaves them unchanged.
-    /// With `partitions`, the namespace is in data shards, unless `starts-in-shard-0` marks it as
-    /// created without partitions.
+    /// A namespace in a definitions file. If `quotas` is omitted, an import leaves the quotas
+    /// unchanged. A namespace with `partitions` is placed in data shards, unless
+    /// `starts-in-shard-0` says that it was created without partitions.
     Namespace {
         partitions: Option<u32>,
         shards: Option<u32>,
@@ -154,8 +154,8 @@ impl Namespace {
                 .unwrap_or_default();
             if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL)
                 || info.name.starts_with(AMQP_REPLY_TO)
-                // Skip the queues of MQTT sessions too: imported without their sessions, they would
-                // never be removed.
+                // Skip the queues of MQTT sessions too. If they were imported without their
+                // sessions, nothing would ever delete them.
                 || info.name.starts_with(MQTT_CLIENT_QUEUE_PREFIX)
                 || info.name.starts_with(MQTT_SHARED_QUEUE_PREFIX)
             {

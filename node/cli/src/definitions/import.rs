@@ -87,9 +87,9 @@ pub(crate) async fn run(
     }
 }
 
-/// Applies the plan's steps. Quotas on queues and subscriptions are returned in `later` for the
-/// caller to set last: a namespace may already exceed them, and a new queue briefly has a `default`
-/// subscription.
+/// Applies the plan's steps. Quotas on queues and subscriptions are returned in `later`, for the
+/// caller to set last. Setting them earlier could block the import: a namespace may already exceed
+/// them, and a new queue briefly has a `default` subscription.
 async fn apply(
     client: &Client,
     steps: Vec<Step>,
@@ -163,8 +163,9 @@ fn read(file: &str) -> Result<Document, Failure> {
     })
 }
 
-/// The YAML parser's limits for a file of this size. Its defaults refuse ordinary files, so these
-/// only stop aliases that expand a small file beyond what a namespace's queues could need.
+/// The YAML parser's limits for a file of this size. The parser's defaults refuse ordinary files.
+/// These limits only stop YAML aliases from expanding a small file beyond what a namespace's queues
+/// could need.
 fn parser_limits(bytes: usize) -> serde_saphyr::Options {
     const EVENTS_PER_QUEUE: usize = 200;
     let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;

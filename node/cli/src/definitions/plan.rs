@@ -40,7 +40,7 @@ pub(super) struct Spread {
 }
 
 pub(super) enum Action {
-    /// Creates a namespace with these quotas: in a data shard if the flag is true.
+    /// Creates a namespace with these quotas. The flag says whether to place it in a data shard.
     CreateNamespace(Quotas, bool),
     AddPartitions(Spread),
     UpdateNamespace(Quotas),
@@ -183,8 +183,8 @@ fn check_partition_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(),
     }
 }
 
-/// Existing subscriptions that the file omits while listing others for their queue. They remain,
-/// and keep retaining messages.
+/// Finds existing subscriptions that the file omits, although it lists other subscriptions of the
+/// same queue. An import keeps them, so they go on retaining messages.
 pub(super) fn unlisted_subscriptions(existing: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {

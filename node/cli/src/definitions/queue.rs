@@ -95,8 +95,8 @@ impl Queue {
         ))
     }
 
-    /// Rejects settings that a partitioned queue cannot have. The cluster would too, but only after
-    /// the import may have created permanent data shards.
+    /// Rejects settings that a partitioned queue cannot have. The cluster would reject them too,
+    /// but by then the import may have created data shards, which are permanent.
     pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
         let unsupported = |what: String| {
             Err(Failure::new(

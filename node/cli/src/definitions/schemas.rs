@@ -1,4 +1,5 @@
-//! A namespace's schemas in a definitions file. They keep their ids, which stored messages contain.
+//! A namespace's schemas in a definitions file. Schemas keep their ids on import, because stored
+//! messages contain those ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,8 +86,8 @@ impl Schemas {
             )?);
             for version in &subject.versions {
                 let found = old.versions.iter().find(|it| it.number == version.number);
-                // Register a version whose text differs too. The node decides whether only the
-                // formatting differs.
+                // Also register an existing version if its text differs. The node decides whether
+                // the difference is only formatting.
                 if found.is_none_or(|it| it.id != version.id || it.schema != version.schema) {
                     missing.push((name.as_str(), version));
                 }
@@ -120,8 +121,8 @@ impl Schemas {
         Ok(steps)
     }
 
-    /// Refuses a schema id that the cluster has given to another schema, because the file's queues
-    /// would then validate against the wrong one.
+    /// Refuses a schema id that the cluster has given to a different schema. The file's queues
+    /// would otherwise validate against the wrong schema.
     fn check_id(&self, new: &Version) -> Result<(), Failure> {
         let content = |it: &Version| {
             let json = serde_json::from_str::<serde_json::Value>(&it.schema);
@@ -202,8 +203,8 @@ fn level_step(
     )
 }
 
-/// Sorts schema versions so that each follows those that it references. Versions in a cycle go
-/// last, and the node refuses them.
+/// Sorts schema versions so that each comes after the versions that it references. Versions in a
+/// cycle go last, and the node refuses them.
 fn in_reference_order<'a>(mut left: Vec<(&'a str, &'a Version)>) -> Vec<(&'a str, &'a Version)> {
     let mut sorted = Vec::new();
     loop {

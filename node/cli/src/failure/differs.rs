@@ -34,7 +34,8 @@ pub(crate) fn add_differences(mut failure: Failure, requested: Value, existing: 
             value(&requested, name)
         )
     });
-    // Drop the server's list, which has only the names.
+    // Drop the server's list of differing settings. It has only their names, and the list added
+    // below has their values too.
     if let (Some((prefix, _)), Some(reason)) =
         (failure.what.split_once(" settings ("), &failure.reason)
     {

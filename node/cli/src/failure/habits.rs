@@ -90,7 +90,8 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
     let ContextValue::String(word) = error.get(context)? else {
         return None;
     };
-    // The word may contain a secret, which clap's own error would print.
+    // Report a word that may contain a secret without quoting it. clap's own error would print the
+    // word.
     if ["://", "password=", "whsec_"]
         .iter()
         .any(|mark| word.contains(mark))
@@ -120,8 +121,7 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
     ))
 }
 
-/// The option, if it is a connection or output option and was given to a command that needs a
-/// subcommand.
+/// Returns `word` if it is a connection or output option that was placed before the subcommand.
 fn misplaced_option<'a>(word: &'a str, error: &clap::Error) -> Option<&'a str> {
     let options = <Options as clap::Args>::augment_args(clap::Command::new("options"));
     let is_it = |arg: &clap::Arg| {

@@ -190,8 +190,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// Whether an endpoint's error text came from a node, which shows that a cluster is running. Text
-/// that names a data shard counts, since only a node can have supplied it.
+/// Whether an endpoint's error text came from a node, and so shows that a cluster is running. Text
+/// that names a data shard counts too, since only a node knows the shards.
 fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
     const SIGNS: [&str; 5] = [
         "has no quorum",

@@ -12,8 +12,8 @@ use crate::options::Options;
 use crate::output::warn;
 use crate::partition::list_text;
 
-/// The timeout of each request once a majority is known to be unreachable. It still allows for an
-/// election.
+/// The timeout of each request once a majority of voters is known to be unreachable. It is still
+/// long enough for an election.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for fetching the cluster layout. Long enough for the answering node to time out on
 /// unreachable peers first.
@@ -30,8 +30,8 @@ static OUTAGE_LAYOUT: OnceLock<Layout> = OnceLock::new();
 pub(crate) enum Needs {
     /// The shards that hold the partitions of the namespace's queues.
     Namespace,
-    /// The shard of one partition of the namespace. The command can run for a long time without the
-    /// others.
+    /// Only the shard of one partition of the namespace. The command can run for a long time while
+    /// the other shards are down.
     Partition(u32),
     Shard(u32),
     All,
@@ -159,8 +159,8 @@ pub(crate) async fn explain_failure(mut failure: Failure, options: &Options) -> 
         .shards
         .iter()
         .partition(|it| it.active && (it.tolerance < 0 || it.leader.is_none()));
-    // Blame first the shard that the client's error names. If that one is up, it may have been
-    // waiting for another of the namespace's shards.
+    // Blame first the shard that the client's error names. If that shard is up, it may have been
+    // waiting for another shard of the namespace.
     let called = |shard: &ShardInfo| {
         [mark(shard), format!("shard {} has no leader", shard.id)]
             .iter()

@@ -106,8 +106,8 @@ async fn list_names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str
     }
 }
 
-/// Similar names, closest first: those within one edit per three characters, or that start with
-/// `name`.
+/// The names that are similar to `name`, closest first. A name is similar if it starts with `name`,
+/// or differs by at most one edit per three characters.
 fn similar_names(name: &str, names: &[String]) -> Vec<String> {
     let asked = name.to_lowercase();
     let length = asked.chars().count();

@@ -15,7 +15,7 @@ use crate::output::warn;
 /// Delay before the warning, since a node may be about to start listening.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 
-/// Plain TCP that warns, once, if no connection was made for a while.
+/// A plain TCP connector that prints one warning if no connection succeeds within `WARN_AFTER`.
 pub(crate) struct WaitNotice {
     since: Instant,
     /// Set once a connection has succeeded or the warning was printed; no warning follows after

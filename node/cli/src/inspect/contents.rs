@@ -16,8 +16,7 @@ use crate::output::{print_json, warn};
 use crate::partition::with_partition;
 use crate::units::{pluralize, rfc3339};
 
-/// Give up after this many consecutive unreadable positions, which is far more than one damaged
-/// batch.
+/// Give up after this many consecutive unreadable positions. One damaged batch covers far fewer.
 const UNREADABLE_MAX: u64 = 100 * PUBLISH_MESSAGES_MAX as u64;
 
 /// Prints a queue's messages, or only those that a subscription has not finished. Skips corrupt

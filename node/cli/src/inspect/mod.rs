@@ -104,8 +104,8 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
     }
 }
 
-/// Fails if this shard holds only partitions other than 0. Without `--partition`, their queues
-/// would seem not to exist.
+/// Fails if this shard holds partitions of the namespace, but not partition 0. Without
+/// `--partition`, the namespace's queues would seem not to exist.
 fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
     let all = overview::namespaces(rows)?;
     let own = all
@@ -114,7 +114,7 @@ fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failur
         .filter(|(name, _)| *name == namespace);
     let mut held = Vec::from_iter(own.map(|(_, number)| number.unwrap_or(0)));
     held.sort_unstable();
-    // Every shard has a namespace called `default`, so it counts as partition 0 only if it has
+    // Every shard has a namespace called `default`. Count a namespace as partition 0 only if it has
     // queues.
     let has_first = held.first() == Some(&0) && !read::queues(rows, namespace, "", 1)?.0.is_empty();
     held.retain(|number| *number > 0);

@@ -11,7 +11,8 @@ use crate::partition::{LOOKUP_MAX, Part};
 pub(super) struct Decoder<'a> {
     client: Client,
     queue: &'a str,
-    /// The queue's `schema_id`, once it has been asked for. 0 means none.
+    /// The queue's `schema_id`, cached after the first lookup. 0 means that the queue has no
+    /// schema.
     schema_id: Option<u32>,
 }
 
@@ -24,8 +25,8 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The JSON text of each body that has a registered schema. It does not fail, so that the
-    /// messages are shown even if the registry is unavailable.
+    /// Converts each body that has a registered schema to JSON text. Never fails, so that messages
+    /// are shown even if the registry is unavailable.
     pub(super) async fn decode(&mut self, mut bodies: Vec<Bytes>) -> Vec<Option<String>> {
         let is_json = |body: &Bytes| serde_json::from_slice::<IgnoredAny>(body).is_ok();
         if self.schema_id.is_none() && !bodies.iter().all(is_json) {

@@ -29,8 +29,8 @@ impl Excerpt {
         matches!(self.to, Some(Last::Position(_)))
     }
 
-    /// Whether this message is past the end of the range. Positions and times only increase, so
-    /// later messages are too.
+    /// Whether this message is past the end of the range. If so, all later messages are too, since
+    /// positions and times only increase.
     pub(crate) fn is_past_end(&self, stored: &StoredMessage) -> bool {
         match self.to {
             None => false,
@@ -53,8 +53,8 @@ impl Excerpt {
             .is_none_or(|key| stored.meta.key == key.as_bytes())
     }
 
-    /// Clips a range of missing positions to `--to`. A time limit cannot be applied, because their
-    /// times are unknown.
+    /// Clips a range of missing positions to `--to`. If `--to` is a time, the range is kept whole,
+    /// because the times of missing messages are unknown.
     pub(crate) fn clip(&self, range: &Range<u64>) -> Option<Range<u64>> {
         let end = match self.to {
             Some(Last::Position(last)) => range.end.min(last.saturating_add(1)),

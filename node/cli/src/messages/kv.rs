@@ -189,7 +189,8 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             options,
             ..
         }) => {
-            // An unset shell variable must not delete everything.
+            // Reject an empty prefix. It may come from an unset shell variable, and would delete
+            // every key.
             if key.is_empty() {
                 return Err(Failure::usage(
                     "the prefix must not be empty",

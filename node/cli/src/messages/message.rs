@@ -137,7 +137,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-/// Finds the partition that holds the message of this status.
+/// Finds the partition that holds the message that `status` describes.
 async fn partition_of(
     status: &MessageStatus,
     parts: &[Part],

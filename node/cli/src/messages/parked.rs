@@ -215,8 +215,8 @@ impl Which {
                     ("position", true)
                 }
             };
-            // Reject a repeated condition: a selector holds one per field, and dropping either
-            // would select too many messages.
+            // Reject two conditions on the same field. A selector holds only one per field, and
+            // dropping either would select too many messages.
             if is_single
                 && seen
                     .iter()

@@ -99,8 +99,8 @@ pub(crate) async fn list_parked(
     Ok(())
 }
 
-/// Counts parked messages. With `alone`, excludes those parked only because an earlier message with
-/// their key was.
+/// Counts parked messages. With `alone`, excludes messages that are parked only behind an earlier
+/// parked message with the same key.
 pub(crate) async fn count_parked(
     parts: &[Part],
     queue: &str,

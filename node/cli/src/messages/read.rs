@@ -122,7 +122,8 @@ async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
 
 /// Prints up to `left` messages of one partition, and decrements `left` for each.
 async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<(), Failure> {
-    // The node does not filter by key or id, so it cannot apply the count when they are given.
+    // The node does not filter by key or id. With either filter, read without a limit and count the
+    // matches here.
     let picks = args.excerpt.key.is_some() || args.id.is_some();
     let count = if picks || args.count.is_none() {
         0
@@ -168,7 +169,7 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
                 if args.excerpt.ends_with(&stored) {
                     break;
                 }
-                // Buffered messages never block, so yield to let signals be handled.
+                // Yield so that signals are handled, since reading buffered messages never waits.
                 tokio::task::consume_budget().await;
             }
             Some(Err(error)) if args.follow && error.retryable() => {

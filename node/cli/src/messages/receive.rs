@@ -20,8 +20,8 @@ use crate::partition::{OfQueue, position_text, warn_if_missing, with_partition};
 use crate::stop::Stop;
 use crate::units::{duration, size};
 
-/// Output size up to which available messages are written, flushed and acknowledged as one batch.
-/// This much fits in a pipe with a slow reader.
+/// The most output that is written, flushed and acknowledged as one batch of messages. This much
+/// fits in a pipe, even if its reader is slow.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// How often a partitioned queue is checked for partitions that are down.

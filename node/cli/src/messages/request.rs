@@ -33,7 +33,8 @@ pub(crate) struct Args {
     options: Options,
 }
 
-/// Waits for the reply up to `--timeout`, after which the request expires too.
+/// Publishes the request, and waits up to `--timeout` for the reply. The request expires after the
+/// same time.
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
     let mut input = Input::open(args.body.as_deref(), None, Form::Whole).await?;
@@ -54,8 +55,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                  {0} --reply` sends replies",
                 crate::output::terminal::quoted(&args.queue)
             ),
-            // Clear the flag to skip the check for unavailable shards, which would run past the
-            // deadline.
+            // Clear `has_waited` to skip the check for unavailable shards. That check would run
+            // past the deadline.
             has_waited: false,
             ..error.into()
         },

@@ -14,7 +14,8 @@ use crate::cluster::{status, version};
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
 
-/// Longest wait for a member or leader, since its absence may be the very problem to diagnose.
+/// The longest wait for a member or the leader. It is short, because an unreachable node may be the
+/// very problem to diagnose.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The directory in the archive.
 const ROOT: &str = "quorate-bundle";

@@ -192,8 +192,8 @@ fn obstacle_text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &
     }
 }
 
-/// Describes an obstacle in which a message or key blocks later messages. Passes other obstacles on
-/// to their own formatter.
+/// Describes an obstacle in which a message or key blocks later messages. Other obstacles go to
+/// `limit_or_fan_in_text`.
 fn ordering_text(obstacle: &Obstacle, queue: &str, of_sub: &str) -> String {
     let of_key = |key: &[u8]| match key {
         [] => String::new(),

@@ -77,8 +77,8 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// Fetches each partition's statistics. Fails if one does not answer, because the total would
-    /// be too low.
+    /// Fetches each partition's statistics. Fails if any partition does not answer, because the
+    /// total would be too low.
     pub(crate) async fn of(parts: Vec<Part>, queue: &str, sub: &str) -> Result<Self, Failure> {
         let ask = async |client: &Client| client.queues().stat_details(queue, sub).await;
         let stats = call_each(&parts, ask)
@@ -128,8 +128,8 @@ impl Figures {
         object
     }
 
-    /// Prints the statistics as a table, with the total last. With `--watch`, that row has the
-    /// publish rate.
+    /// Prints the statistics as a table, with the total in the last row. With `--watch`, that row
+    /// also shows the publish rate.
     pub(crate) fn print(
         &self,
         frame: &mut Frame,

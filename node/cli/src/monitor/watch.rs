@@ -17,8 +17,8 @@ use crate::partition::{OfQueue, Part};
 use crate::stop::Stop;
 use crate::units::{duration, rfc3339};
 
-/// Timeout of a refresh's requests, unless the interval is longer. It allows for an election, yet
-/// shows an outage promptly.
+/// The timeout of the requests in one `--watch` refresh, unless the refresh interval is longer. It
+/// is long enough for an election, yet shows an outage promptly.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check whether standard output is still being read.
 const READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ impl Watch {
     }
 
     /// Prints the output of `render`, once or at each interval. A watch ends on Ctrl-C, when its
-    /// output is closed, or on a permanent error. It survives the loss of the leader.
+    /// output is closed, or on a permanent error. Losing the leader does not end it.
     pub(crate) async fn show(
         self,
         options: &Options,
@@ -212,8 +212,8 @@ impl Screen {
     }
 }
 
-/// Adds the escape codes that draw a frame over the previous one. Clearing only what the new text
-/// does not overwrite avoids flicker. The text is clipped to the terminal.
+/// Adds the escape codes that draw a frame over the previous one, and clips the text to the
+/// terminal. To avoid flicker, only what the new text does not overwrite is cleared.
 fn as_redraw(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
     let lines: Vec<&[u8]> = text
         .strip_suffix(b"\n")

@@ -60,9 +60,9 @@ fn put_key(object: &mut Map<String, Value>, key: &[u8]) {
     }
 }
 
-/// Converts headers to an object, with an array for a repeated name. Values that are not UTF-8 go
-/// under `name_base64`. So do values whose name already ends in `_base64`, which would otherwise be
-/// ambiguous.
+/// Converts headers to an object, with an array for a repeated name. Values that are not UTF-8 are
+/// encoded under `name_base64`. If a name already ends in `_base64`, its values are always encoded,
+/// or they would be mistaken for Base64.
 pub(crate) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> Value {
     let mut object = Map::new();
     for (name, value) in headers {

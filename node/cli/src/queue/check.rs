@@ -18,8 +18,8 @@ pub(crate) async fn print_warnings(client: &Client, name: &str) {
         .for_each(|warning| warn(warning));
 }
 
-/// Fetches a queue's warnings. Their counts are per partition, so each names the partitions that it
-/// applies to.
+/// Fetches a queue's warnings. The counts in a warning are per partition, so each warning names the
+/// partitions that it applies to.
 pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>, Error> {
     let partitions = count_partitions(client, name).await?;
     if partitions == 0 {

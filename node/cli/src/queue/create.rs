@@ -133,7 +133,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         super::check::print_warnings(&client, &args.name).await;
     }
     answer.created |= is_declared;
-    // Without a partition count, the cluster accepts an existing queue with any count.
+    // If the request gave no partition count, the cluster accepts an existing queue with any count,
+    // so look the count up.
     let has = if answer.created || partitions > 0 {
         partitions
     } else {
@@ -149,8 +150,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     report(&answer, has, updated, args.options.output)
 }
 
-/// Removes the compression from `spec` and returns it, unless a new queue needs a non-default one.
-/// The caller applies it to an existing queue only after every other check has passed.
+/// Takes the compression setting out of `spec` and returns it, for the caller to apply after every
+/// other check has passed. The setting stays in `spec` only if the queue is new and the compression
+/// is not the default.
 async fn defer_compression(
     queues: &Queues,
     name: &str,
@@ -161,8 +163,8 @@ async fn defer_compression(
     spec.compression.take_if(|_| is_deferred)
 }
 
-/// Sets a queue's compression if it has the default, and fails if it has a different explicit one.
-/// Returns whether it changed.
+/// Sets a queue's compression if the queue still has the default. Fails if the queue has a
+/// different explicit compression. Returns whether the queue changed.
 async fn apply_compression(
     queues: &Queues,
     name: &str,

@@ -57,8 +57,8 @@ fn different_options_error(name: &str) -> Failure {
 }
 
 impl OptionFlags {
-    /// Rejects options that a partitioned queue cannot have, before the queue is created without
-    /// them.
+    /// Rejects options that a partitioned queue cannot have. Checking early avoids creating the
+    /// queue and only then failing to set the options.
     pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
         if !self.auto_delete && self.expires.is_none() && self.dead_letter_exchange.is_none() {
             return Ok(());
@@ -112,7 +112,8 @@ impl OptionFlags {
         Ok(has_new)
     }
 
-    /// Sets the options of a partitioned queue, which is created without them.
+    /// Sets the options of a partitioned queue. This is a separate step, because creating such a
+    /// queue cannot set them.
     pub(super) async fn add_to(&self, client: &Client, name: &str) -> Result<(), Failure> {
         let topology = client.topology();
         let options = self.options();

@@ -22,8 +22,8 @@ pub(super) fn missing_queue_text(queue: &str, partitions: u32) -> String {
     )
 }
 
-/// Suggests a repair command. `partitions` is the count according to partition 0, if that has the
-/// queue.
+/// Suggests a repair command. `partitions` is the queue's partition count according to partition 0,
+/// or `None` if partition 0 lacks the queue.
 fn repair_hint(queue: &str, partitions: Option<u32>) -> String {
     let queue = quoted(queue);
     match partitions {
@@ -58,8 +58,8 @@ pub(super) fn warn_if_partitions_lack_queues(queues: &[QueueDetails]) {
     }
 }
 
-/// Warns about queues that have more partitions according to another shard than according to
-/// partition 0. `only` limits the check to one queue.
+/// Warns about queues for which another shard knows more partitions than partition 0 does. `only`
+/// limits the check to one queue.
 pub(super) async fn warn_if_partition_counts_differ(client: &Client, only: Option<&str>) {
     for (what, action) in partition_count_warnings(client, only).await {
         warn(&format!("{what}. {CAUSE}: {action}"));
@@ -110,8 +110,8 @@ async fn partition_count_warnings(client: &Client, only: Option<&str>) -> Vec<(S
             };
             let name = &other.queue.name;
             let mut action = repair_hint(name, own);
-            // The suggested repair creates a `default` subscription, which would retain a Kafka
-            // topic's records forever. Tell the user to delete it.
+            // The suggested repair creates a `default` subscription, and that subscription would
+            // retain a Kafka topic's records forever. Tell the user to delete it.
             if other.is_topic
                 && own.is_none()
                 && let Ok(subs) = client.partition(number).subscriptions(name).list().await

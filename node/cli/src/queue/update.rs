@@ -119,8 +119,8 @@ async fn release_new_partitions(client: &Client, name: &str) -> Result<(), Failu
     Ok(client.queues().release_partitions(name).await?)
 }
 
-/// Validates `--partitions` before anything is changed. Returns whether keys move to other
-/// partitions at once, which gives up their order.
+/// Validates `--partitions` before anything is changed. Returns whether keys will move to other
+/// partitions at once. If they do, per-key order is not preserved.
 async fn check_repartition(client: &Client, args: &Args) -> Result<bool, Failure> {
     let Some(wanted) = args.partitions else {
         return Ok(false);

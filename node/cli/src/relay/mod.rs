@@ -27,7 +27,8 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Runs `work`, and cancels its token on SIGINT or SIGTERM. A second signal ends it at once.
+    /// Runs `work`, and cancels its token on SIGINT or SIGTERM. A second signal stops `work` at
+    /// once.
     async fn run(
         self,
         format: Format,
@@ -78,8 +79,8 @@ fn log_to_stderr(format: Format) {
     }
 }
 
-/// Fails if a secrets file is missing. The error does not quote the name, which may be the secret
-/// itself.
+/// Fails if a secrets file is missing. The error does not quote the path, in case the user passed
+/// the secret itself by mistake.
 fn require_file(file: &Path) -> Result<(), Error> {
     let missing = "a file with secrets does not exist; give its path, not the secret itself";
     file.exists().ok_or_else(|| Error::Config(missing.into()))

@@ -145,7 +145,8 @@ impl Args {
         let stored = (1..=9)
             .rfind(|node| self.data_dir.join(format!("n{node}")).exists())
             .unwrap_or(0);
-        // A new, empty cluster beside a restored node would look like an empty backup.
+        // Refuse the directory of a single node, such as a restored one. `dev` would start a new,
+        // empty cluster beside it, and the backup would seem to be empty.
         if !self.ephemeral && stored == 0 && DataDir::is_at(&self.data_dir) {
             return Err(Failure::usage(
                 format!("{dir} is the data directory of a single node, which `dev` cannot run"),
@@ -258,7 +259,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
                 print_line(&format!("  health and metrics at {}", health.join(",")))?;
             }
             commands.iter().try_for_each(|command| print_line(&format!("  {command}")))?;
-            // On standard error, because scripts read the lines above.
+            // Print the other addresses to standard error, because scripts parse standard output.
             note(&format!("console and HTTP API at {scheme}://{}/", health[0]));
             let login = if secured.is_some() { "amqps://USER:TOKEN" } else { "amqp://guest:guest" };
             args.amqp.inspect(|port| note(&format!("AMQP at {login}@{}/", local(*port))));
@@ -443,8 +444,8 @@ fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
         config.peer_addr = addr(LOOPBACK, ports[1]);
         config.http_addr = addr(args.listen, ports[2]);
         config.insecure = args.insecure;
-        // Always list a host, which turns on the `Host` header check. A container's port is often
-        // published on loopback, where DNS rebinding reaches it.
+        // Always list a host, because that turns on the `Host` header check. A container's port is
+        // often published on loopback, and DNS rebinding could reach it there.
         config.http.hosts = [&args.http_hosts[..], &["localhost".into()]].concat();
         config.http.cors_origins.clone_from(&args.http_cors_origins);
         config.bootstrap = bootstrap.clone();

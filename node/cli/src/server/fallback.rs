@@ -62,8 +62,8 @@ impl Transport for Fallback {
         let mut own = self.inner.connect(addr);
         let Some(fallback) = fallback else { return own };
         let inner = self.inner.clone();
-        // Return only the primary address's error: a refused connection starts an election, and a
-        // Service without endpoints also refuses connections.
+        // Never return the fallback host's error. A refused connection to a peer starts an
+        // election, and a Kubernetes Service without endpoints also refuses connections.
         Box::pin(async move {
             match tokio::time::timeout(HEAD_START, &mut own).await {
                 Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => {

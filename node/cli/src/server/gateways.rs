@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::settings::{Settings, number};
 
-/// Placeholder host name for this node, the only one that the gateway's clients connect to. The
+/// A placeholder host name for this node. The gateways' clients connect only to this node, and the
 /// node forwards to the leader with its own TLS settings.
 const HOST: &str = "this-node.invalid";
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -50,7 +50,8 @@ pub(super) struct GatewayConfig {
 
 impl GatewayConfig {
     /// Lowers the gateways' connection limits to what the open file limit allows. Each AMQP
-    /// connection also uses a client connection to the node, while MQTT connections share theirs.
+    /// connection also needs its own client connection to the node. MQTT connections share client
+    /// connections.
     pub(super) fn cap_connections(&mut self, node: &quorate_node::Config) {
         let half = node.client_connections_max.div_ceil(2);
         self.amqp.connections_max = self.amqp.connections_max.min(half);

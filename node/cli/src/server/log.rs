@@ -9,8 +9,8 @@ use tracing_subscriber::{Layer as _, Registry, fmt, reload};
 
 use super::recent::Lines;
 
-/// These libraries' messages below `error` help only their own developers. h2 warns about
-/// individual frames, so any client could flood the log.
+/// Log levels for noisy libraries. Their messages below `error` help only their own developers. h2
+/// also warns about individual frames, so any client could flood the log.
 const LIBRARIES: &str = "openraft=error,h2=error";
 /// Log targets from earlier releases that settings may still name, each with its current path.
 const MOVED_MODULES: [(&str, &str); 5] = [
@@ -58,7 +58,8 @@ pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
     if let Some(text) = env_levels() {
         return parse(&text).map_err(|e| wrong(&text, &format!("invalid RUST_LOG: {e}")));
     }
-    // An invalid level would be parsed as a module name, which would silence everything else.
+    // Reject an invalid level. The parser would take it for a module name, and silence all other
+    // modules.
     let is_level = |part: &str| part.contains('=') || part.trim().parse::<LevelFilter>().is_ok();
     if let Some(part) = text.split(',').find(|part| !is_level(part)) {
         return Err(wrong(
@@ -81,8 +82,8 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
         .map(with_aliases)
 }
 
-/// Extends the log levels set for `quorate_node` and its former modules to the crates that now hold
-/// that code.
+/// Applies the log levels set for `quorate_node` and its former modules to the crates that this
+/// code has moved to.
 fn with_aliases(given: Targets) -> Targets {
     let mut all = given.clone();
     for (old, new) in MOVED_MODULES {

@@ -49,8 +49,8 @@ impl Process for Recent {
     }
 }
 
-/// Redacts the user info and query of URLs. Other settings only name the files that contain
-/// secrets.
+/// Redacts the user info and query of URLs. No other setting holds a secret; they only name files
+/// with secrets.
 fn without_credentials(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;

@@ -67,8 +67,8 @@ impl Secured {
     pub(super) fn apply(&self, config: &mut Config, host: IpAddr) -> Result<(), Failure> {
         let mut stem = config.name.clone();
         let mut hosts = HOSTS.map(str::to_owned).to_vec();
-        // Use a new certificate file for another listen address, since one from an earlier start
-        // does not cover it.
+        // A new listen address needs its own certificate file, since a certificate from an earlier
+        // start does not cover that address.
         if !hosts.contains(&host.to_string()) {
             stem = format!("{stem}-{host}").replace([':', '.'], "-");
             hosts.push(host.to_string());

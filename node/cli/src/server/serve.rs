@@ -26,8 +26,8 @@ use crate::output::print_line;
 const REMOVED: u8 = 8;
 /// Exit code of a node whose release is too old or too new for the cluster's data format.
 const UNREADABLE: u8 = 7;
-/// Exit code of a node whose state has diverged from the other replicas. A restart would hide that
-/// from alerts.
+/// Exit code of a node whose state has diverged from the other replicas. The node should not be
+/// restarted automatically, because that would hide the divergence from alerts.
 const DIFFERS: u8 = 9;
 
 /// How long a stopped node may take to release its data directory.
@@ -51,8 +51,8 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let transport = settings
         .transport()
         .map_err(|e| invalid_settings(e.into()))?;
-    // Precompute openraft's 26 MB of histogram tables on another thread, since that takes as long
-    // as opening the log.
+    // Precompute openraft's 26 MB of histogram tables on another thread. Computing them takes as
+    // long as opening the log.
     let tables = async { drop(base2histogram::Histogram::<()>::new()) };
     drop(Threads.run("quorate-tables", Box::pin(tables)));
     let backups = settings.backups().map_err(invalid_settings)?;
@@ -142,7 +142,7 @@ async fn handle_fatal(config: &Config, why: &Fatal) -> Result<(), Failure> {
     Err(fatal_failure(config, why))
 }
 
-/// Whether a recovery or a demotion excluded this node, which should now restart as a new one.
+/// Whether this node should restart as a new node, because a recovery or a demotion excluded it.
 fn should_rejoin(why: &Fatal, config: &Config) -> bool {
     matches!(why, Fatal::Removed { .. }) && left_out::is_to_rejoin(&config.data_dir)
 }
@@ -187,8 +187,8 @@ async fn serve(
         () = stop.requested() => Ok(()),
         why = node.ended() => Err(why),
     };
-    // Set no exit deadline for a node that restarts in this process, which needs time to close its
-    // files.
+    // Start the exit deadline only if the process is about to exit. A node that restarts within
+    // this process needs time to close its files.
     if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !should_rejoin(why, config))
     {
         start_exit_deadline();
@@ -203,8 +203,8 @@ async fn serve(
     Ok(ended)
 }
 
-/// Retries an operation on a stopped node's directory while that is still in use. An in-flight
-/// response may hold it briefly after shutdown.
+/// Retries an operation while a stopped node's data directory is still in use. An in-flight
+/// response may keep the directory open briefly after shutdown.
 async fn retry_while_in_use<T>(
     attempt: impl AsyncFn() -> Result<T, StartError>,
 ) -> Result<T, Failure> {
@@ -221,7 +221,8 @@ async fn retry_while_in_use<T>(
     }
 }
 
-/// Caps a node's client connections by the open file limit, which `nodes` nodes share.
+/// Lowers a node's client connection limit to fit the open file limit. `nodes` is the number of
+/// nodes in this process that share the open file limit.
 pub(super) fn cap_connections_to_file_limit(config: &mut Config, nodes: u64) {
     let wanted = config.client_connections_max;
     let all = descriptors::raise();

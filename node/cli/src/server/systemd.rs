@@ -3,8 +3,8 @@
 use sd_notify::NotifyState;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Reports that the node is a member and is serving. This needs no quorum, so nodes can be
-/// restarted one after the other.
+/// Tells systemd that the node is a member and is serving. Readiness needs no quorum, so that nodes
+/// can be restarted one after the other.
 pub(super) fn notify_ready() {
     notify(NotifyState::Ready);
 }

@@ -66,7 +66,8 @@ async fn partitions_of(client: &Client, names: &[String]) -> Result<BTreeSet<Str
     Ok(all)
 }
 
-/// The shard that has these partitions and no others. A split would leave it empty forever.
+/// The shard that holds exactly these partitions, if any. Splitting them off would leave that shard
+/// empty forever.
 fn dedicated_shard<'l>(layout: &'l Layout, names: &BTreeSet<String>) -> Option<&'l ShardInfo> {
     let mut shards = layout.shards.iter();
     shards.find(|shard| BTreeSet::from_iter(&shard.namespaces).into_iter().eq(names))
@@ -143,8 +144,8 @@ pub(crate) async fn spread(
         ));
     }
     while let Some(moving) = next_to_move(&placed, shards as usize) {
-        // Before the format version with splits, only warn if the partitions already span several
-        // shards. Earlier releases accepted that request, so it must not fail.
+        // Splits need format version 7. On an older version, only warn if the partitions already
+        // span several shards. Earlier releases accepted such a request, so it must not fail.
         let is_spread = placed.iter().any(|shard| *shard != placed[0]);
         if is_spread && cluster.version().await?.active < SPLITS_VERSION {
             warn("existing partitions stay in their shards until the upgrade is finalized");
@@ -170,8 +171,9 @@ pub(crate) async fn split_and_wait(
     }
 }
 
-/// The partitions for the next new shard, if another is wanted. They are taken at even intervals
-/// from the fullest shard, so that a queue with few partitions is spread too.
+/// Chooses the partitions to move to the next new shard, or `None` if there are enough shards. They
+/// are taken at even intervals from the fullest shard, so that even a queue with few partitions is
+/// spread.
 fn next_to_move(placed: &[u32], shards: usize) -> Option<Vec<usize>> {
     let mut by_shard = BTreeMap::<u32, Vec<usize>>::new();
     for (partition, shard) in placed.iter().enumerate() {

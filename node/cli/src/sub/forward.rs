@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 /// The events that trigger forwarding, as written on the command line.
 const EVENTS: [&str; 4] = ["exhausted", "parked", "expired", "dropped"];
 
-/// One `--forward` rule: indexes into `EVENTS`, and their target queue. No target removes the rule.
+/// One `--forward` rule: the reasons to dead-letter a message, as indexes into `EVENTS`, and the
+/// target queue. A rule without a target removes forwarding for those reasons.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Rule {
     events: Vec<usize>,

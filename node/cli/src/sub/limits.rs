@@ -50,7 +50,8 @@ impl LimitFlags {
         *self != Self::default()
     }
 
-    /// Validates the limits, so that a subscription is not created without them.
+    /// Validates the limits early. Otherwise the subscription would be created, and only setting
+    /// its limits would fail.
     pub(crate) fn check(&self, order: DeliveryOrder) -> Result<(), Failure> {
         let valid = self
             .with_overrides(SubscriptionOptions::default())

@@ -45,7 +45,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Applies the given options to the current settings. Fails if those were changed concurrently.
+/// Applies the given options to a subscription's current settings. Fails if the settings were
+/// changed concurrently.
 pub(crate) async fn update_sub(
     client: &Client,
     queue: &str,

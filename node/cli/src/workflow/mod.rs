@@ -241,8 +241,8 @@ fn report(
     }
 }
 
-/// Warns if the workflow has no worker. A mistyped name creates a workflow whose runs would wait
-/// silently.
+/// Warns if the workflow has no worker. A mistyped name creates a new workflow, and its runs would
+/// wait without any notice.
 async fn warn_without_worker(workflow: &Untyped, run: RunId) {
     if let Ok(found) = workflow.wait(run, Duration::ZERO).await
         && found.workers == 0

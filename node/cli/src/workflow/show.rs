@@ -54,7 +54,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     args.watch.show(&args.options, render).await
 }
 
-/// What keeps the run from continuing, besides what it waits for.
+/// Describes what blocks a workflow run, other than the things that the run itself is waiting for.
 async fn obstacles(client: &Client, found: &RunDetails) -> Vec<String> {
     let mut all = Vec::new();
     if found.run.state.is_finished() {
@@ -191,7 +191,7 @@ fn summary(entry: &TimelineEntry) -> String {
     Vec::from_iter(parts.into_iter().flatten()).join(" ")
 }
 
-/// Converts a value from a run's journal to JSON. One that is not valid JSON becomes a string.
+/// Converts a value from a run's journal to JSON. A value that is not valid JSON becomes a string.
 pub(super) fn json_value(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into())
 }

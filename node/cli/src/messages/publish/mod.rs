@@ -116,8 +116,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     .bind(&client, &args.queue)
     .await?;
     let queue = part.client.raw_queue(&args.queue);
-    // `end_with_refusal` sends all messages through one partition, which cannot report positions in
-    // the others. It is off for a single message, so that its position can be printed.
+    // With `end_with_refusal`, all messages are sent through one partition, and positions in other
+    // partitions are not reported. Turn it off for a single message, so that its position can be
+    // printed.
     let producer = queue
         .producer()
         .window(args.window)
@@ -202,8 +203,8 @@ impl Run<'_> {
                 sent = producer.send(message) => match sent {
                     Ok(pending) => {
                         // A stream of lines is sent through partition 0, and the queue may gain
-                        // partitions meanwhile. The client's choice is therefore reliable only for
-                        // partition 0, or for a single message.
+                        // partitions meanwhile. So trust the partition that the client library
+                        // chose only if it is 0, or if the input is a single message.
                         let chosen = pending.partition().filter(|it| *it == 0 || self.report.whole);
                         self.report
                             .record_target(producer.partitions(), self.args.partition.or(chosen));
@@ -303,7 +304,8 @@ impl Run<'_> {
 fn extract_field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, Failure> {
     match value.pointer(pointer) {
         Some(serde_json::Value::String(text)) => Ok(text.clone()),
-        // Reject floating-point numbers: rounding could map different ones to the same key or id.
+        // Reject floating-point numbers, because rounding could give two different numbers the same
+        // key or id.
         Some(serde_json::Value::Number(number)) if number.is_f64() => Err(Failure::new(
             format!("line {line} has a number at {pointer} that is not a 64-bit integer"),
             "write it as a string",

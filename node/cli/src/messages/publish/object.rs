@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
 use crate::output::json::{bytes, read_headers};
 use crate::units::{duration, parse_lifetime, time};
 
-/// Output fields that describe a stored message's position or state. They are ignored when
-/// publishing.
+/// Fields of the JSON output that describe a stored message's position or state. They are ignored
+/// when publishing.
 const IGNORED_FIELDS: [&str; 13] = [
     "partition",
     "position",
@@ -32,8 +32,8 @@ const IGNORED_FIELDS: [&str; 13] = [
 const FIELDS: &str =
     "body or body_base64, key or key_base64, id, headers, subject, delay or at, ttl and priority";
 
-/// Parses a message from a line. `given` supplies defaults for omitted fields, and the headers of
-/// both are combined. The error is worded to follow "line 7: ".
+/// Parses a message from a JSON line. `given` supplies defaults for omitted fields, and its headers
+/// are combined with the line's. The error is worded to follow "line 7: ".
 pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String> {
     let object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
         let problem = error.to_string(); // ends in "at line 1", which would mislead

@@ -60,8 +60,8 @@ impl Report {
         };
     }
 
-    /// Records the partition that stored a single message. Without a key, the message may have been
-    /// redirected from a full partition.
+    /// Records the partition that stored a single message. A message without a key may have been
+    /// redirected there from a full partition.
     pub(super) fn record_stored_partition(&mut self, partition: Option<u32>) {
         if let (Target::Partition(_), Some(number)) =
             (self.target, partition.filter(|_| self.whole))
@@ -79,7 +79,8 @@ impl Report {
             first => first.min(receipt.position),
         };
         self.last_position = self.last_position.max(receipt.position);
-        // A later line's failure may be recorded before the earlier receipts arrive.
+        // Do not advance past a failed line. Its failure may be recorded before the receipts of
+        // earlier lines arrive.
         if self.failed.as_ref().is_none_or(|(first, _)| line < *first) {
             self.complete_to = line;
         }
