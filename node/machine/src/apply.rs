@@ -36,8 +36,8 @@ pub struct Applied {
     pub version: Option<u32>,
     /// The background work that the entry performed, in order.
     pub steps: Vec<Step>,
-    /// Background work that was rolled back because its command was refused, each with that
-    /// command's index. It is reported because the refusal can depend on it.
+    /// Background work that was rolled back because the command that performed it was refused,
+    /// paired with that command's index. The work is reported because it may explain the refusal.
     pub undone: Vec<(usize, Step)>,
     /// The entry's cost: the number of stored rows that it read and wrote. A long row counts as
     /// several.
@@ -101,9 +101,8 @@ fn apply_entry<S: Store>(
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
     tx.version = batch.format_version;
     tx.deferred = Deferred::of(entry);
-    // Skip background work during a shard split. The target shard has only some of the rows while
-    // it imports them, and in the source shard `EndSplit` must see exactly the state that was
-    // copied.
+    // Skip background work during a shard split. A target shard that is still importing has only
+    // some of the rows. In the source shard, `EndSplit` must see exactly the state that was copied.
     let is_release = matches!(
         batch.commands[..],
         [Command {
@@ -174,7 +173,7 @@ fn finish_commands<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
 }
 
 /// Builds a command's audit record, without the time and outcome. An invalid command gets no
-/// record, since the names in it may be of any length.
+/// record, because its names have not passed the length limits.
 fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     let by = by?;
     let (act, namespace, subject) = op.audit()?;
@@ -190,7 +189,8 @@ fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     })
 }
 
-/// Whether the caller's user still has the revision under which the command was authorized.
+/// Whether the calling user is unchanged since the command was authorized, judged by the revision
+/// of the user's record.
 fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<bool, StoreError> {
     match caller {
         Some(_) if planted(Bug::CallerNotHeld) => Ok(true),

@@ -46,8 +46,8 @@ pub struct Progress {
     /// The shard that this state belongs to.
     #[prost(uint32, tag = "4")]
     pub shard: u32,
-    /// Set if shard 0, which owns the catalogue, may have lost changes that other shards' copies
-    /// still have. It then refuses catalogue changes until the next `PutLayout`.
+    /// Set while shard 0, the catalogue's owner, recovers from a data loss. Other shards' copies
+    /// may then be newer, so shard 0 refuses catalogue changes until the next `PutLayout`.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,
 }
@@ -127,8 +127,8 @@ impl Catalogue {
         all
     }
 
-    /// The records in which a shard's `copy` differs from this catalogue. Those that hand a deleted
-    /// user's exchanges and bindings to another user come first, so that none lacks an owner
+    /// The records in which a shard's `copy` differs from this catalogue. Transfers of a deleted
+    /// user's exchanges and bindings come first. That way, every exchange and binding has an owner
     /// between two sync commands.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {

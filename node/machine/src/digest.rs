@@ -26,7 +26,7 @@ pub(crate) struct Digested<'a, S> {
     /// Caches the most recently read chunks (stored message batches), newest last. Their rows are
     /// long, and are often read repeatedly, such as once per message.
     memos: RefCell<Vec<Memo>>,
-    /// Caches whether the table of pending garbage collection is empty, as it usually is. That
+    /// Caches whether the table of pending garbage collection is empty. It usually is, so the cache
     /// saves a lookup for each kind of pending work. `None` until the first lookup.
     garbage_empty: Cell<Option<bool>>,
     /// The digest as of [`Digested::begin`]. Set only while writes can be rolled back.
@@ -34,8 +34,8 @@ pub(crate) struct Digested<'a, S> {
     undo: Undo,
 }
 
-/// Whether each write checks that the old value its caller passes matches the store. Too expensive
-/// for production.
+/// Whether each write checks the old value that its caller passes against the stored value. Too
+/// expensive for production.
 const CHECKS_WRITES: bool = crate::CHECKS;
 
 /// The initial size of the buffer in which rows are hashed: enough for most rows.
@@ -204,9 +204,9 @@ impl<'a, S: Store> Digested<'a, S> {
         self.store.delete(key)
     }
 
-    /// Removes a row of message bodies without reading it, since the digest excludes those. After
-    /// [`Digested::begin`], the removal waits until [`Digested::commit`], so a rollback need not
-    /// restore the row.
+    /// Removes a row of message bodies without reading it. The digest excludes such rows, so the
+    /// old value is not needed. After [`Digested::begin`], the removal waits until
+    /// [`Digested::commit`], so a rollback need not restore the row.
     pub(crate) fn forget_body(&mut self, key: &Key) -> Result<(), StoreError> {
         assert!(!(CHECKS_WRITES && is_digested(key)));
         self.charge_row_access(0);

@@ -68,8 +68,8 @@ pub enum Effect {
         consumer: u64,
         /// The revoked leases.
         lease: Lease,
-        /// Set if the messages were cancelled or dropped. Unlike a requeue, that does not revoke
-        /// the leases ordered after them.
+        /// Set if the messages were cancelled or dropped, rather than requeued. The leases of later
+        /// messages then remain valid.
         is_removed: bool,
     },
     /// A KV key was written, was deleted or has expired: wake its watchers.
@@ -79,9 +79,9 @@ pub enum Effect {
         /// [`key_hash`] of the key.
         key: u64,
     },
-    /// Wake those who watch a message or a workflow run. The message has finished, was parked or
-    /// has new progress, in a subscription that keeps statuses. Or the run has finished or was
-    /// parked, or a journal entry, such as a signal, was sent to it.
+    /// Wake the watchers of a message or a workflow run. A message causes this when it finishes, is
+    /// parked or reports progress, if its subscription keeps statuses. A run causes this when it
+    /// finishes, is parked, or is sent a journal entry such as a signal.
     StatusChanged {
         /// [`id_hash`] or [`journal_hash`] of the message's id.
         id: u64,

@@ -93,15 +93,15 @@ fn find<S: Store>(
 }
 
 /// Whether some subscription has not finished the message. `gone` caches the positions of a batch
-/// that all subscriptions have finished, which saves checking each of them again for the batch's
-/// other messages.
+/// that all subscriptions have finished, so that the batch's other messages need no check.
 fn is_in_queue<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     position: u64,
     gone: &mut Range<u64>,
 ) -> Result<bool, StoreError> {
-    // The message may already be deleted, since its id can stay in the index for longer.
+    // The message may already be deleted, because an id can stay in the index longer than its
+    // message.
     let Some(chunk) = chunk::at(&tx.rows, queue, position)? else {
         return Ok(false);
     };

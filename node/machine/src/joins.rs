@@ -23,8 +23,8 @@ use crate::tables::row::{self, Queue, Value};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
-/// The KV key that lists the latest changes to fan-ins and events that were relayed from other
-/// partitions, but rejected because they did not match the stored state.
+/// The KV key that lists the latest rejected changes to fan-ins and events. A change relayed from
+/// another partition is rejected if it does not match the stored state.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
 /// The maximum number of a fan-in's unfinished children to report.
 const MISSING_MAX: usize = 10;
@@ -35,12 +35,12 @@ const MISSING_MAX: usize = 10;
 pub(crate) enum Joining {
     No,
     Yes,
-    /// The message of a fan-in or event is exempt from the byte quota, which was checked when that
-    /// fan-in or event began.
+    /// The message of a fan-in or event is exempt from the byte quota. The quota was already
+    /// checked when the fan-in or event began.
     Exempt,
-    /// Exempt from the byte quota and from the queue's length limits, because the message replaces
-    /// the delayed message that serves as an event's timer. Otherwise a queue full of timers would
-    /// refuse the signals that end them.
+    /// The message of a signalled event is exempt from the byte quota and the queue's length
+    /// limits. It replaces the delayed message that serves as the event's timer. Without the
+    /// exemption, a queue full of timers could accept no signal.
     Replacing,
 }
 
@@ -56,7 +56,8 @@ impl Joining {
         }
     }
 
-    /// Runs `publish` with this exemption from limits, unless the current one is already wider.
+    /// Runs `publish` with this exemption from limits. If a wider exemption is already in force,
+    /// that one applies.
     pub(crate) fn with_exemption<S: Store, T>(
         self,
         tx: &mut Tx<'_, S>,
@@ -84,8 +85,8 @@ pub(crate) enum Record {
     /// timeout.
     Waiting(Continuation),
     /// A wait for an event, without the delayed message that usually serves as its timer. Either
-    /// the queue refused that message, or it belongs to another partition and would have used up
-    /// this one's limits.
+    /// the queue refused the timer message, or that message belongs to another partition and would
+    /// have counted against this partition's limits.
     WaitingWithoutTimer(Continuation),
     /// The event was signalled before anyone waited for it.
     Early(String),
@@ -118,17 +119,18 @@ pub(crate) struct Continuation {
     /// delayed message, which becomes due by itself.
     #[serde(default)]
     pub(crate) due_ms: u64,
-    /// The partition that stores the state of the fan-in or event, as `namespace@partition`. It is
-    /// kept here because a timeout has no command that names the partition.
+    /// The partition that stores the state of the fan-in or event, as `namespace@partition`. A
+    /// timeout fires without a command, so it can learn the partition only from this field.
     #[serde(default)]
     pub(crate) namespace: String,
-    /// The id and purge count ([`epoch`]) that the target queue had when the wait began, if it
-    /// existed. Only a wait without a timer message needs them, to notice a purge or deletion.
+    /// The id and purge count ([`epoch`]) that the target queue had when the wait began. `None` if
+    /// the queue did not exist. Only a wait without a timer message uses this, to notice that the
+    /// queue was purged or deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
     /// The position of the delayed message that serves as the timer of a wait for an event. The
-    /// message's id is not enough to find it, because a late message of the previous wait may take
-    /// over that id.
+    /// timer cannot be found by its message id, because a late message of the previous wait may
+    /// take over that id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timer: Option<u64>,
     /// When the wait for the event was cancelled. Only set if the wait has no delayed message as
@@ -137,8 +139,8 @@ pub(crate) struct Continuation {
     pub(crate) cancelled_ms: Option<u64>,
 }
 
-/// A queue's id and purge count. They change when the queue is recreated or purged, both of which
-/// end the waits for events in that queue.
+/// A queue's id and purge count. The pair changes when the queue is recreated or purged. Either
+/// change ends the waits for events that would publish to the queue.
 pub(crate) fn epoch(id: QueueId, queue: &Queue) -> [u64; 2] {
     [id.queue, queue.waiter_purges]
 }
@@ -254,8 +256,9 @@ impl Record {
             )
     }
 
-    /// Whether this fan-in or event survives a transaction that deletes its key and also reports a
-    /// finished child or a signal for it. Otherwise late children would restart the fan-in.
+    /// Whether this fan-in or event is kept when one transaction both deletes its key and reports a
+    /// finished child or a signal for it. If a timed-out fan-in were deleted, its late children
+    /// would start a new one.
     pub(crate) fn survives_deletion(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
@@ -271,9 +274,9 @@ impl Record {
     }
 }
 
-/// Whether this is the message that a wait for an event publishes. It is deduplicated by the
-/// event's stored state instead of its id, because the message of an earlier wait with the same id
-/// may still be in the queue.
+/// Whether this is the message that a wait for an event publishes. Such a message is deduplicated
+/// by the event's stored state, not by id: the queue may still hold an earlier wait's message with
+/// the same id.
 pub(crate) fn is_waiter(message: &Message) -> bool {
     message.id.starts_with(EVENT_PREFIX)
         && message
@@ -282,20 +285,20 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
             .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// A hash of a queue and a message key. It finds the `Join`s that are waiting to be relayed and
-/// will publish a message with that key. `None` if the key is empty.
+/// A hash of a queue name and a message key, or `None` if the key is empty. `Join`s that wait to be
+/// relayed are indexed by this hash of the message that they will publish.
 pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
     (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
 
-/// A hash of a fan-in's or event's name. It finds the `Join`s for that name that are waiting to be
-/// relayed. The two low bits keep it distinct from the other hashes that index the same `Join`.
+/// A hash of a fan-in's or event's name, by which `Join`s that wait to be relayed are indexed. The
+/// two low bits distinguish this hash from the others in the same index.
 pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
     lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
 }
 
-/// A hash that finds the signals for an event that are waiting to be relayed. A signal has no
-/// message, so it is indexed by this instead of a [`message_tag`].
+/// The hash by which an event's signals are indexed while they wait to be relayed. It takes the
+/// place of a [`message_tag`], because a signal has no message.
 pub(crate) fn signal_tag(key: &str) -> u64 {
     name_tag(key, false) | 2
 }
@@ -334,8 +337,8 @@ pub(crate) fn reopens_fan_in(put: &Put, old: &[u8]) -> bool {
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
-/// Finds a wait for the event `id` in this queue that has no delayed message as its timer, even if
-/// the wait was cancelled.
+/// Finds a wait for the event `id` that publishes to this queue, and has no delayed message as its
+/// timer. The wait may have been cancelled.
 pub(crate) fn untimed_waiter(
     rows: &impl Read,
     queue: QueueId,

@@ -16,8 +16,8 @@ use crate::tables::key::Fields;
 use crate::tables::row::{self, Consumer, Counts, Namespace, Queue, Sub};
 use crate::tables::{Key, SubId, Table, key, time};
 
-/// The last fields of a subscription as the pre-version-1 release stored it. The current format
-/// uses their protobuf tags for other types.
+/// The last fields of a subscription, as stored by the release before format version 1. The current
+/// format reuses these protobuf tags for fields of other types.
 #[derive(Clone, PartialEq, prost::Message)]
 struct OldCounts {
     #[prost(uint64, tag = "19")]
@@ -110,8 +110,8 @@ fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: 
         dropped,
         ..Counts::default()
     };
-    // Use the default, so that a program that creates its queues at every start still finds
-    // matching settings.
+    // Set the default `max_deaths`. A program that creates its queues at every start then still
+    // finds the settings that it asks for.
     sub.settings.max_deaths = DEATHS_DEFAULT;
     sub.seat = id.sub;
     sub.paused_ms = if sub.paused { now_ms } else { 0 };

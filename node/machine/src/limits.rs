@@ -6,16 +6,17 @@ pub use quorate_terms::limits::*;
 /// Longest key of a row, in bytes; LMDB allows 511.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// The maximum deleted queues per namespace whose last position and lease token are remembered by
-/// name, so that a recreated queue does not reuse them. See `tombstone.rs`.
+/// A deleted queue's last position and lease token are remembered, so that a recreated queue does
+/// not reuse them. This is the maximum number of such tombstones per namespace. See `tombstone.rs`.
 pub const TOMBSTONES_MAX: u64 = 100_000;
 
 /// A Raft entry's work budget, in stored rows read or written: about 4 to 8 ms of one core. Once it
 /// is spent, the entry finishes what it has begun and leaves deferrable work to the next one.
 pub const ENTRY_ROWS: u64 = 8192;
 
-/// The work budget of a tick (a Raft entry that runs due timers), in rows touched. It is small
-/// because ticks run back to back while much is due, and every publish may have to wait for one.
+/// The work budget of a tick (a Raft entry that runs due timers), in rows touched. The budget is
+/// small because ticks run back to back while many timers are due, and any publish may have to wait
+/// behind a tick.
 pub const TICK_ROWS: u64 = 2048;
 
 /// The leader adds no more commands to a Raft entry once their total estimated cost
@@ -26,10 +27,10 @@ pub const ENTRY_WEIGHT: u64 = 24_576;
 /// of a publish. A command that exceeds it is refused.
 pub const COMMAND_ROWS_MAX: u64 = 16_384;
 
-/// The maximum messages in one chunk (stored batch) if each also has index rows, for its id, its
-/// expiry or latest-per-key retention. One Raft entry must be able to delete all those rows with
-/// the chunk. Publishing this many also uses up an entry's work budget, so follow-up work for the
-/// rest of the batch is left to ticks.
+/// The maximum messages in one chunk (stored batch) if each has index rows for its id, its expiry
+/// or latest-per-key retention. One Raft entry must be able to delete the chunk with all those
+/// rows. Storing this many messages also spends an entry's work budget, so ticks do the follow-up
+/// work for the rest of the batch.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
 /// The maximum messages in a chunk (stored batch) that combines several publishes of one Raft
@@ -99,8 +100,8 @@ pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
 /// If a queue has more outboxes of blocked dead letters and copies than this, their retry intervals
 /// grow in proportion. That bounds the queue's total retry rate.
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
-/// A queue's blocked dead letters wait in separate outboxes, by the headers that route them. This
-/// is the maximum number of header names used for that.
+/// A queue's blocked dead letters are sorted into separate outboxes by the values of the headers
+/// that route them. At most this many header names are used for the sorting.
 pub const CLASS_HEADERS_MAX: usize = 64;
 /// How long the automatic deletion of a queue is postponed while its dead letters or other copies
 /// wait for their targets.
@@ -170,8 +171,8 @@ pub const RELAY_BYTES: usize = 256 << 10;
 /// The maximum messages in one `Append`. They need consecutive offsets, so the leader cannot split
 /// them.
 pub const APPEND_MESSAGES_MAX: usize = 65_536;
-/// The maximum messages in one `Append` if the queue's settings cause work for each message. It is
-/// librdkafka's default batch size.
+/// The maximum messages in one `Append` if the queue's settings cause work for each message. The
+/// value is librdkafka's default batch size.
 pub const APPEND_INDEXED_MESSAGES_MAX: usize = 10_000;
 /// Bytes charged to the quota for a producer's state in a partition.
 pub const APPENDER_BYTES: u64 = 256;
@@ -190,16 +191,16 @@ pub const KV_RESERVE_BYTES: u64 = 4 << 20;
 /// When a namespace is near its byte quota, a new Kafka record is exempt from log compaction for at
 /// most this long.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
-/// By how much forwarded copies of a compacted log's messages may exceed the byte quota, on top of
-/// the bytes that compaction is about to free.
+/// Forwarded copies of a compacted log's messages may exceed the byte quota by this much, plus the
+/// bytes that compaction is about to free.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much a batch of tombstones for a compacted log may exceed the byte quota.
 pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much one queue may exceed the byte quota to accept messages of fan-ins and events from
 /// other partitions. Beyond it, they wait to be relayed.
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
-/// For this long after a data loss, a new log queue starts above all earlier offsets instead of at
-/// 0, since clients may still hold those.
+/// For this long after a data loss, a new log queue starts above all earlier offsets, and not at
+/// offset 0. Clients may still remember offsets from before the loss.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
 /// How often retention rechecks a log whose next batch has a timestamp in the future, or is too new
 /// to be compacted.
@@ -218,17 +219,19 @@ pub const STALLED_OUTBOX_MS: u64 = 1000;
 /// partitions.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
 /// A wait for an event uses a delayed copy of its message as a timer. If the message belongs to
-/// another partition, the copy is delayed by this much more, so that the timeout can cancel it and
-/// relay the message before the copy is delivered here.
+/// another partition, the copy is delayed by this much more. The timeout can then cancel the copy
+/// before it becomes due here, and relay the message instead.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
-/// How long an event's timeout is postponed if the delayed message that serves as its timer cannot
-/// be cancelled yet, because a subscription has not scanned it.
+/// How long an event's timeout is postponed if its timer, a delayed message, cannot be cancelled
+/// yet. That happens while some subscription has not scanned the message.
 pub const JOIN_RETRY_MS: u64 = 20;
-/// Giving a queue limits first removes the delayed messages that serve as event timers for other
-/// partitions. One attempt removes at most this many, counted once per subscription.
+/// Before a queue gets limits, the delayed messages that serve as event timers for other partitions
+/// are removed from it. One attempt removes at most this many. A message counts once per
+/// subscription.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
-/// If a new subscription that starts at `latest` takes longer than this to reach a partition, it
-/// starts there at its creation time instead, so that it misses no message.
+/// A new subscription that starts at `latest` must not miss messages while its definition is
+/// relayed. If that takes longer than this, the partition starts the subscription at its creation
+/// time instead.
 pub const DEFINITION_LATE_MS: u64 = 1000;
 
 /// The highest configurable limit on the entries of a workflow run's journal.
@@ -247,8 +250,8 @@ pub const STEPS_RESERVE_BYTES: u64 = 16 << 20;
 /// Rows that a Raft entry may touch to deliver the outcomes of workflow steps and to clean up
 /// journals, even if its work budget is spent.
 pub const WORKFLOW_ROWS_MIN: u64 = 1024;
-/// The maximum parked workflow runs that a background discard ends at a time. It is small because
-/// ending one may copy its input to its journal.
+/// The maximum parked workflow runs that a background discard ends at a time. The limit is small
+/// because ending a run may copy the run's input into its journal.
 pub const RUNS_DISCARDED_MAX: u64 = 8;
 /// The maximum rows in one `Import` command of a shard split.
 pub const IMPORT_ROWS_MAX: usize = 1024;

@@ -111,8 +111,8 @@ pub(crate) fn subs(rows: &impl Read, queue: QueueId) -> Result<Vec<(String, SubI
     Ok(found)
 }
 
-/// Refuses a start time in the future, allowing for clock skew. Such a start could not be honoured:
-/// messages published between now and then would be included anyway.
+/// Refuses a start time in the future, allowing for clock skew. A subscription could not honour
+/// such a start: it would also get the messages published before that time arrives.
 pub(crate) fn check_not_in_future(at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     if at_ms <= now_ms.saturating_add(START_AHEAD_MS_MAX) {
         return Ok(());

@@ -111,8 +111,8 @@ impl RecordFields {
     }
 }
 
-/// The encoding of a message without content, with an explicit empty body. Quotas and limits count
-/// encoded bytes, so they would not apply to a message of zero bytes.
+/// The encoding of a message without content. It has an explicit empty body, so that it is not zero
+/// bytes long and still counts against quotas and limits.
 pub const EMPTY_MESSAGE: &[u8] = &[5 << 3 | 2, 0];
 
 /// One header of a message.

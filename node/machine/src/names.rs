@@ -102,8 +102,8 @@ impl<'a> Name<'a> {
     }
 }
 
-/// A valid user name. The naming rule allows the subject names that identity providers issue, and
-/// keeps a name usable in an HTTP header as part of a token.
+/// A valid user name. The naming rule accepts the subject names that identity providers issue. It
+/// also ensures that a token containing the name is valid in an HTTP header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UserName<'a>(&'a str);
 

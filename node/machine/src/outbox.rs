@@ -157,8 +157,9 @@ pub(crate) fn remove<S: Store>(
     shared::unpin(tx, of.body())
 }
 
-/// Backpressure: refuses a client's publish if too many of the queue's dead letters and other
-/// copies wait for their targets, or if it would overtake copies that wait for space in this queue.
+/// Applies backpressure to a client's publish. The publish is refused if too many of the queue's
+/// dead letters and other copies wait for their targets. It is also refused if it would overtake
+/// copies that wait for space in this queue.
 pub(crate) fn check_backpressure(queue: &Queue) -> Result<(), Refusal> {
     if queue.inbound == 0 && !is_full(queue) {
         return Ok(());

@@ -79,14 +79,14 @@ pub(crate) fn user(rows: &impl Read, id: u64) -> Result<Option<(String, row::Use
 /// user has none.
 #[derive(Default)]
 pub(crate) struct Owners {
-    /// Each user's lists of grants, by user id. A deleted user can have a second list, that of its
-    /// heir, and every list must permit a request.
+    /// Each user's lists of grants, by user id. A deleted user can have two lists: its own, and
+    /// that of the user who inherited from it. Every list must permit a request.
     known: BTreeMap<u64, Vec<Vec<Grant>>>,
     /// If set, a deleted owner's permissions pass to the user who deleted the account, and a
     /// binding's owner needs a grant on its target.
     is_current_topology: bool,
-    /// If set, a binding's owner needs no grant on the source exchange if it has one on the topics
-    /// that the binding key matches.
+    /// If set, a binding's owner needs no grant on the source exchange. A grant on the topics that
+    /// the binding key matches is enough.
     has_topic_grants: bool,
 }
 
@@ -112,8 +112,8 @@ impl Owners {
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
         let is_topic = self.has_topic_grants && row.binding.source == topics::EXCHANGE;
-        // A member of an MQTT shared subscription must not need `publish`, with which it could
-        // forge messages.
+        // A member of an MQTT shared subscription must not need the `publish` permission, because
+        // that would let it forge messages.
         let is_group =
             is_topic && (row.binding.target).starts_with(topics::MQTT_SHARED_QUEUE_PREFIX);
         let topic = Subject::Topic(&row.binding.key);
@@ -178,7 +178,8 @@ impl Owners {
 }
 
 /// A user's grants. With `inherits`, a deleted user keeps its last grants, limited to those of its
-/// heir: the nearest existing user in the chain of who deleted whom.
+/// heir. The heir is the user who deleted the account or, if that user is deleted too, that user's
+/// heir.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);

@@ -106,9 +106,9 @@ pub(crate) fn check_transact(store: &impl Read, command: &Transact) -> Result<()
         .filter(|to| !["", quorate_terms::routing::EXCHANGES].contains(&to.queue.as_str()))
     {
         let (id, partitions) = lookup::whole_queue(store, &command.namespace, queue)?;
-        // Skip the capacity check if the transaction's settles may free space for its publishes, or
-        // if it concerns a workflow run: steps have a larger quota, and signals are not stored in
-        // the queue.
+        // Skip the capacity check if the transaction has settles, which may free space for its
+        // publishes. Also skip it if the transaction concerns a workflow run. Workflow steps have a
+        // larger quota, and signals are not stored in the queue.
         let is_for_run = command.record.is_some() || !command.addresses.is_empty();
         if command.settle.is_empty() && !is_for_run && !may_be_relayed(partitions) {
             check_capacity(store, id, *attributes, lengths)?;

@@ -65,8 +65,9 @@ pub(crate) fn check_stored<S: Store>(
 }
 
 /// By how much a transaction may exceed the byte quota, so that workers can drain a namespace that
-/// is over it. The transaction must acknowledge at least as many messages as it adds messages,
-/// fan-ins and events, because each fan-in or event can later add a message without quota.
+/// is over the quota. The transaction must acknowledge at least one message for each message,
+/// fan-in or event that it adds. Fan-ins and events count because each can later add a message
+/// without a quota check.
 pub(crate) fn draining_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -106,9 +107,9 @@ pub(crate) fn draining_allowance<S: Store>(
     })
 }
 
-/// Whether this partition enforces the quotas on the number of queues and subscriptions. Partition
-/// 0 checks them for the others, where a refusal would block every later relayed change of
-/// settings.
+/// Whether this partition enforces the quotas on the number of queues and subscriptions. Since
+/// version 7, only partition 0 does. In any other partition, a refusal would block every later
+/// relayed change of settings.
 pub(crate) fn definition_quotas_apply(version: u32, namespace: &str) -> bool {
     let partition = quorate_terms::partitions::split(namespace).1;
     version < crate::versions::JOINS || partition.unwrap_or(0) == 0

@@ -145,8 +145,8 @@ pub enum Refusal {
         /// The shard that is down.
         shard: u32,
     },
-    /// The message would overtake that of an earlier fan-in or event, which is stuck on its way to
-    /// another partition.
+    /// The message would overtake the message of an earlier fan-in or event. That earlier message
+    /// is stuck on its way to another partition.
     #[error(
         "an earlier fan-in or event for this queue and key waits for a partition which is down or full"
     )]
@@ -462,8 +462,8 @@ pub enum Found {
     /// How many messages the subscription has.
     #[error("the subscription's backlog is {0}")]
     Length(u64),
-    /// The message at this position is not leased under the given token to the holder of the rest
-    /// of the range.
+    /// The lease on the message at this position is not current. The message is not leased, has
+    /// another token, or is held by a different consumer than the rest of the range.
     #[error(
         "the lease of the message at position {0} is not current: it expired, was revoked, or was settled"
     )]

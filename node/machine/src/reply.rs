@@ -74,8 +74,9 @@ pub enum Reply {
         /// relayed again, to further partitions.
         onward: Option<Span>,
     },
-    /// The reply to a [`crate::command::Relay`] that delivers batches out of order, or whose source
-    /// partition has not learned the result of the last such relay.
+    /// The reply to a [`crate::command::Relay`] that delivers batches out of order. It is also the
+    /// reply to later relays, until the source partition confirms that it has deleted those
+    /// batches.
     Overtaken {
         /// The target partition has received all messages below this relay number.
         next: u64,
@@ -178,12 +179,12 @@ impl PositionRun {
 /// The receipt of a committed transaction.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Transacted {
-    /// Where the transaction's messages were stored: one item per batch published to a queue, and
-    /// for a routed batch one per queue reached, in name order.
+    /// Where the transaction's messages were stored. A batch published to a queue has one item. A
+    /// routed batch has one item for each queue that it reached, in name order.
     #[prost(message, repeated, tag = "1")]
     pub published: Vec<Placed>,
-    /// The new version of each KV key that the transaction wrote, followed by that of each fan-in
-    /// or event that it changed.
+    /// The new version of each KV key that the transaction wrote, followed by the new version of
+    /// each fan-in or event that it changed.
     #[prost(uint64, repeated, tag = "2")]
     pub versions: Vec<u64>,
     /// An earlier attempt committed the transaction, so this one changed nothing.
@@ -289,9 +290,9 @@ pub struct Settled {
     pub refused: Vec<NotSettled>,
     /// The messages that were to be requeued, but were parked, discarded or expired instead.
     pub left: Vec<Left>,
-    /// The leases that were revoked because an earlier message was requeued. They are also notified
-    /// separately, but listing them here tells the consumer that no such notice is still
-    /// outstanding.
+    /// The leases that were revoked because an earlier message was requeued. The consumer also gets
+    /// a separate notice for each. Listing them here tells the consumer that no such notice is
+    /// still outstanding.
     pub revoked: Vec<Lease>,
 }
 

@@ -64,8 +64,8 @@ pub(crate) fn check_named_queue_schemas<S: Store>(
     namespace: u32,
     command: &Transact,
 ) -> Result<(), Stop> {
-    // If the leader validated any message, remember that the namespace uses schemas. This partition
-    // may not have those queues itself.
+    // If the leader validated any message, remember that the namespace uses schemas. The queues
+    // with schemas may exist only in other partitions.
     if !command.validated.is_empty() {
         tx.namespace(namespace)?.has_rules = true;
     }

@@ -70,8 +70,8 @@ pub(crate) fn pin<S: Store>(
     )
 }
 
-/// Removes a reference to a row of message bodies. Removing the last one deletes the row, unless
-/// its stored batch (chunk) still exists.
+/// Removes a reference to a row of message bodies. Removing the last reference deletes the row,
+/// unless the chunk (stored batch) that owns the row still exists.
 pub(crate) fn unpin<S: Store>(
     tx: &mut Tx<'_, S>,
     (queue, first): (QueueId, u64),
@@ -153,7 +153,7 @@ pub(crate) fn link<S: Store>(
 }
 
 /// A stored message's link to a body that several queues share, if any. The read is not charged to
-/// the work budget, because Raft entries of earlier versions did not make it.
+/// the work budget, so that Raft entries of earlier versions keep their cost.
 pub(crate) fn link_of<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,

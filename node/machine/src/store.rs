@@ -25,8 +25,8 @@ pub trait Read {
         self.get(key)
     }
 
-    /// Like [`Read::get`], but never charged to a Raft entry's work budget. For reads that older
-    /// format versions did not make, since the cost of their entries must not change.
+    /// Like [`Read::get`], but never charged to a Raft entry's work budget. Use it for reads that
+    /// older format versions did not make, so that entries of those versions keep their cost.
     fn get_uncharged(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.get(key)
     }

@@ -76,8 +76,9 @@ impl Sent {
     }
 }
 
-/// Whether this partition is only passing on the current messages. Even those that belong here then
-/// go through an outbox, so that a full partition does not hold up the messages for the others.
+/// Whether this partition is only passing on the current messages. If so, even the messages that
+/// belong here go through an outbox. That way, this partition being full does not hold up the
+/// messages for other partitions.
 pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
     tx.placing == Placing::Passing && tx.version >= JOINS
 }
@@ -98,13 +99,13 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    // Limit the relayed batches per Raft entry here. Their number depends on the state, so the
-    // leader cannot limit it when it batches commands.
+    // Limit the relayed batches per Raft entry here. The leader cannot do that when it batches
+    // commands, because the number of relayed batches depends on the state.
     if tx.sent.parcels > ENTRY_PARCELS_MAX {
         return Err(Refusal::Postponed.into());
     }
-    // Messages that only pass through this partition need no limit here. Their source partition
-    // keeps them until they have arrived, so its outbox limits them.
+    // Messages that only pass through this partition need no limit here. They stay in their source
+    // partition's outbox until they have arrived, so that outbox's limit applies to them.
     if is_passing(tx) {
         return Ok(());
     }
@@ -139,8 +140,9 @@ pub(crate) fn check_capacity<S: Store>(
     Ok(())
 }
 
-/// Appends a batch to an outbox for another partition, and gives it relay numbers. Returns the id
-/// of the row that holds its messages, which is created unless `stored` already names one.
+/// Appends a batch to an outbox for another partition, and gives the batch relay numbers. Returns
+/// the id of the row that holds the batch's messages. That row is created unless `stored` already
+/// names one.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -33,7 +33,7 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) version: u32,
     /// Whether the shard is currently the source or the target of a split.
     pub(crate) role: Role,
-    /// Whether the Raft entry's only command is `EndSplit`, so that the state is still the one that
+    /// Whether the Raft entry's only command is `EndSplit`. If so, the state is still the one that
     /// the shard split copied, apart from the time.
     pub(crate) is_state_unchanged: bool,
     pub(crate) effects: Vec<Effect>,
@@ -54,8 +54,9 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Acknowledgements and publishes that were answered, and are not written yet.
     pub(crate) deferred: Deferred,
     pub(crate) receipts: Receipts,
-    /// The tenants (header values with their own delivery limits) that may have become throttled or
-    /// unthrottled, so that `Table::Unthrottled` must be updated.
+    /// The tenants that may have become throttled or unthrottled, and whose rows in
+    /// `Table::Unthrottled` must be updated. A tenant is a header value with its own delivery
+    /// limits.
     pub(crate) tenants: BTreeSet<(SubId, u64)>,
     /// How many rows this Raft entry has touched for transactions that publish through exchanges,
     /// per namespace.
@@ -314,8 +315,8 @@ impl<'a, S: Store> Tx<'a, S> {
         self.rows.touched() >= self.budget.rows_max
     }
 
-    /// Whether earlier Raft entries left messages to forward, or message bodies that were kept for
-    /// that.
+    /// Whether earlier Raft entries left messages to forward, or bodies of deleted messages that
+    /// were kept for forwarding.
     pub(crate) fn has_unsent(&mut self) -> Result<bool, StoreError> {
         if let Some(known) = self.some_unsent {
             return Ok(known);
@@ -366,8 +367,8 @@ impl<'a, S: Store> Tx<'a, S> {
         (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
 
-    /// The lowest position, lease token or KV version that may be issued, since a data loss may
-    /// have used lower ones. See [`BeginEpoch`](crate::command::BeginEpoch).
+    /// The lowest position, lease token or KV version that may be issued. History that was lost in
+    /// a data loss may have used lower ones. See [`BeginEpoch`](crate::command::BeginEpoch).
     pub(crate) fn numbers_from(&mut self) -> Result<u64, StoreError> {
         if let Some(known) = self.numbers_from {
             return Ok(known);
@@ -544,8 +545,8 @@ impl<'a, S: Store> Tx<'a, S> {
         if before == after {
             return Ok(());
         }
-        // After a seek or purge, a consumer may still wait under the subscription's old id, which
-        // no longer has a count of waiting consumers.
+        // After a seek or purge, a consumer may still be listed as waiting under the subscription's
+        // old id. That id has no subscription row any more, so there is no counter to decrement.
         if let Some(sub) = before {
             self.rows.remove(&key::waiting(sub, id), &[])?;
             if let Some(sub) = self.find_sub(sub)? {

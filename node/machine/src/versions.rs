@@ -28,8 +28,8 @@ use crate::tables::{key, row};
 pub const FIRST: u32 = 1;
 /// Format version 2 records the users who own forward rules, routes and schedules. It also adds
 /// audit records of schedules, and user names of any printable characters. A forwarded copy keeps
-/// its publisher's `forwarded-…` headers, and loop detection trusts those only if the message was
-/// really forwarded.
+/// its publisher's `forwarded-…` headers. Loop detection trusts those headers only if the message
+/// was really forwarded.
 pub const OWNERS: u32 = 2;
 
 /// Format version 3 combines the writes of a Raft entry's commands: acknowledgements are applied as
@@ -43,9 +43,9 @@ pub const PAGED_LANES: u32 = 4;
 /// Format version 5 adds exchanges, queue options, consumer roles, wider queue names, priorities
 /// above 9, and the flag that marks a redelivery.
 pub const EXCHANGES: u32 = 5;
-/// Format version 6 keeps dead letters and other copies that cannot be stored in an outbox at their
-/// source, instead of dropping them. Bindings and dead-letter exchanges have several owners, and a
-/// deleted owner is succeeded by the user who deleted it. A large fan-out takes several Raft
+/// Format version 6 no longer drops dead letters and other copies that their target cannot accept.
+/// They wait in an outbox at their source. Bindings and dead-letter exchanges have several owners,
+/// and a deleted owner is succeeded by the user who deleted it. A large fan-out takes several Raft
 /// entries and stores a large body once. Exchanges and bindings count against the byte quota. Adds
 /// limits on ready messages, single active consumers, consumer priorities, delaying exchanges,
 /// quotas for KV keys, the catalogue of shards, partitioned queues, and compression.
@@ -225,8 +225,9 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
             Some(_) => {}
         }
     }
-    // If prost dropped unknown fields, the batch re-encodes shorter than the entry. The comparison
-    // is exact because this same code writes the entries, and has only one encoding for a batch.
+    // If prost dropped unknown fields, the batch re-encodes shorter than the entry. Comparing
+    // lengths is reliable: this same code writes the entries, and it has only one encoding for each
+    // batch.
     let bodies = if found >= BATCHED {
         Bodies::of(entry)?
     } else {
@@ -244,8 +245,8 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
     }
 }
 
-/// Estimates the number of commands, to preallocate their list. Commands are large, so growing it
-/// is expensive.
+/// Estimates the number of commands in an entry, to preallocate the list of commands. Growing that
+/// list is expensive, because each command is large.
 fn count_fields(mut entry: &[u8]) -> usize {
     let skip = || {
         let (tag, wire_type) = decode_key(&mut entry).ok()?;

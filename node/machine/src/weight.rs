@@ -44,9 +44,9 @@ pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
     BATCH_ROWS + messages as u64 * (ids + expiries)
 }
 
-/// Estimates the rows touched to settle a range of messages. Acknowledging needs one row without
-/// ordering, and up to one per message with ordering by key, so this assumes something in between.
-/// Requeuing works message by message.
+/// Estimates the rows touched to settle a range of messages. Acknowledging touches one row in an
+/// unordered subscription, and up to one per message in order `key`. The estimate lies in between.
+/// Requeuing is always charged per message.
 pub(crate) fn range(range: &SettleRange) -> u64 {
     let count = u64::from(range.count);
     let each = match Outcome::try_from(range.outcome) {

@@ -45,9 +45,10 @@ pub enum Kind {
     /// A consumer of a deleted subscription was ended, by the deletion itself or by a tick before
     /// any timer. `Step::first` is the consumer's id.
     Ended,
-    /// A consumer lost the leases that it held before a seek or purge. `Step::first` is its id, and
-    /// `Step::end` the position reached. If no such lease was left, it moved to the subscription's
-    /// new id. Done by the seek or purge itself, or by a tick before any timer.
+    /// A consumer lost the leases that it held before a seek or purge. `Step::first` is the
+    /// consumer's id, and `Step::end` the position reached. Once no such lease is left, the
+    /// consumer moves to the subscription's new id. The seek or purge itself does this, or a tick
+    /// before any timer.
     Followed,
     /// Leases expire.
     Lease,
@@ -77,8 +78,9 @@ pub enum Kind {
     Refill,
     /// Compaction of a log queue continues, or one of its Kafka producers is checked for expiry.
     Log,
-    /// A fan-in times out, or a wait for an event whose message has no delayed copy in its own
-    /// partition. The work that is recorded next belongs to publishing the message.
+    /// A fan-in or a wait for an event times out. A wait needs this only if no delayed message in
+    /// its target partition serves as the timer. The work that is recorded next belongs to
+    /// publishing the timeout message.
     Join,
     /// A finished workflow run expires. `Step::first` is the position of its message.
     Runs,
@@ -105,16 +107,17 @@ pub enum Kind {
     /// ticks release the leases from the position `Step::end` on.
     Leaving,
     /// A publish dropped a full subscription's oldest messages, but too many remain. `Step::end` is
-    /// the number dropped. `Step::first` is the queue's next position after the publish, which
-    /// distinguishes a transaction's publishes to the same queue.
+    /// the number dropped. `Step::first` is the queue's next position after the publish. It tells
+    /// apart several publishes of one transaction to the same queue.
     Dropped,
     /// A subscription over its limit dropped `Step::end` ready messages. `Step::first` is 0 if this
-    /// happened at the start of a Raft entry, which records it for each subscription visited.
-    /// Otherwise a publish caused it, as in [`Kind::Dropped`].
+    /// happened at the start of a Raft entry, where one step is recorded for each subscription
+    /// visited. Otherwise a publish caused the drop, and `Step::first` is as in [`Kind::Dropped`].
     Trimmed,
-    /// A subscription leased `Step::end` messages to its consumers. `Step::first` is 1 if it has
-    /// more for them. Recorded after a Raft entry's commands, and only if this or an earlier entry
-    /// ran out of budget for the subscription. If it is then absent, nothing was leased.
+    /// A subscription leased `Step::end` messages to its consumers. `Step::first` is 1 if more
+    /// messages remain to be leased. This step follows a Raft entry's commands, and is recorded
+    /// only if this or an earlier entry ran out of budget for the subscription. In that case, a
+    /// missing step means that nothing was leased.
     Assigned,
     /// A publish left the messages from `Step::first` to `Step::end` for the subscription to scan
     /// into its backlog later.
@@ -130,8 +133,9 @@ pub enum Kind {
     /// A publish added its messages, from `Step::first` to `Step::end`, to the stored batch of an
     /// earlier publish in the same Raft entry.
     Joined,
-    /// A fan-in or event that can no longer be refused tries to store its message. `Step::first` is
-    /// 1 if the byte quota prevents that. The work that is recorded next belongs to that publish.
+    /// A fan-in or event that was already confirmed to the client tries to store its message.
+    /// `Step::first` is 1 if the byte quota refuses the message. The work that is recorded next
+    /// belongs to that publish.
     JoinStores,
     /// A workflow step's outcome was sent to its run, after a Raft entry's commands. The fields of
     /// `Step` are reused: `first` is the run's position, `sub` its partition, `queue` the

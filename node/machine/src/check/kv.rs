@@ -10,8 +10,8 @@ use crate::store::Read;
 use crate::tables::row::{self, Namespace, Producer, Receipt, ReceiptPage, Value};
 use crate::tables::{Table, key};
 
-/// Checks the KV's rows, and returns the counters that each namespace should have. Their
-/// `last_version` is only a lower bound: the highest version that is still stored.
+/// Checks the KV's rows, and returns the counters that each namespace should have. The returned
+/// `last_version` is the highest version that is still stored, so it is only a lower bound.
 pub(super) fn check(
     store: &impl Read,
     view: &mut View,

@@ -15,8 +15,8 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, SubId, Table, key};
 
-/// Checks that each row of the message id index points to the last message with that id, and that
-/// this message is either stored or scheduled for sweeping.
+/// Checks each row of the message id index. The row must point to the last message with its id, and
+/// that message must be stored or scheduled for sweeping.
 fn check_id_index(store: &impl Read, id: QueueId) -> Result<(), String> {
     let mut last = BTreeMap::new();
     for (key, value) in scan(store, &key::of_queue(Table::Chunk, id))? {

@@ -143,8 +143,8 @@ fn awaits_deletion(
                 | Due::Runs,
             ) => return Ok(false),
             Some(Due::Cut) => return Ok(true),
-            // Timers for future message expiries are already listed in `expected`. An extra one is
-            // allowed if it is past due, because a tick has yet to process it.
+            // A message expiry timer that is missing from `expected` is allowed only if its queue
+            // is deleted, or if it is past due and waits for a tick.
             Some(Due::Expiry) => {
                 let now_ms = crate::read::now_ms(store).map_err(failed)?;
                 let past = key::deadline(key).map_err(failed)?.0 <= now_ms;

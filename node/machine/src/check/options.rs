@@ -46,8 +46,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that each rate-limited tenant's counters match its messages, and that a tenant within its
-/// limits has its first throttled messages indexed as deliverable.
+/// Checks that each rate-limited tenant's counters match its messages. If a tenant is within its
+/// limits, its first throttled messages must also be indexed as deliverable.
 pub(super) fn check_tenants(
     store: &impl Read,
     view: &mut View,

@@ -83,8 +83,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     check_pins(store, pins)
 }
 
-/// Checks the message bodies that several queues share. Adds the references to them, from chunks
-/// and from unfinished fan-outs, to the expected reference counts in `pins`.
+/// Checks the message bodies that several queues share. Also adds each reference from a chunk or an
+/// unfinished fan-out to the expected reference counts in `pins`.
 fn check_shared_bodies(
     store: &impl Read,
     pins: &mut BTreeMap<(QueueId, u64), u64>,
@@ -163,8 +163,8 @@ fn check_pins(
     })
 }
 
-/// Counts the bodies of a queue's deleted chunks that are still stored because pending copies need
-/// them.
+/// Counts a queue's orphaned bodies: their chunk is deleted, but a pending copy of a message still
+/// needs them.
 pub(super) fn count_orphan_bodies(store: &impl Read, id: QueueId) -> Result<usize, String> {
     let mut count = 0;
     for (key, value) in scan(store, &key::of_queue(Table::Pin, id))? {

@@ -35,8 +35,8 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
         }
         let mut part = MemoryStore::default();
         for (owner, key, value) in &rows {
-            // Keep every namespace's name row in both halves of the divided state, because a
-            // shard-wide counter includes them.
+            // Both halves of the divided state keep the name rows of all namespaces, because a
+            // shard-wide counter must match the number of those rows.
             let is_common = !namespaces.contains(owner) || key[0] == Table::NamespaceName as u8;
             if is_common || (owner == chosen) == is_chosen {
                 part.put(key, value.clone()).map_err(failed)?;
@@ -59,7 +59,7 @@ pub fn served_rows(store: &impl Read) -> Result<MemoryStore, String> {
 }
 
 /// Checks that the target shard of a split has exactly the rows of the namespaces that `source` is
-/// about to hand over, and the same time and id counters.
+/// about to hand over. Both shards must also have the same time and id counters.
 pub fn check_import(source: &impl Read, target: &impl Read, split: &Split) -> Result<(), String> {
     let mut ids = BTreeSet::new();
     for name in split.names() {

@@ -83,8 +83,8 @@ fn check_retention_start(
         ensure(passed || swept || !is_outside, || {
             what("is outside the retention limits")
         })?;
-        // Pass the current time, since a chunk that retention has passed (one before `kept_from`)
-        // may be outside only the age limit.
+        // Retention has already expired the chunks before `kept_from`. Their age may be the only
+        // reason, so this check needs the current time.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         ensure(
             !passed || is_outside_limits(queue, chunk, None, now_ms),
@@ -130,8 +130,8 @@ fn check_latest_index(
     }
     let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
     let rows = scan(store, &key::of_queue(Table::Latest, id))?;
-    // The index may lack keys if age, size or count limits apply, or once did: they can delete a
-    // key's latest message before an earlier one that a subscription still needs.
+    // The index may lack keys if the queue has, or once had, an age, size or count limit. Such a
+    // limit can delete a key's latest message while a subscription still needs an earlier one.
     ensure(
         bounds.has_age_size_or_count_limit() || queue.passed_to != 0 || rows.len() == last.len(),
         || {

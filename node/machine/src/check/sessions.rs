@@ -22,8 +22,8 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             )
         })?;
     }
-    // Format versions 5 and 6 may sweep an expired queue's leases before they end its consumers.
-    // Those consumers are already unusable.
+    // Format versions 5 and 6 may delete an expired queue's leases before ending its consumers.
+    // That is harmless, because those consumers are already unusable.
     let sweeps_early =
         (EXCHANGES..JOINS).contains(&crate::read::active_version(store).map_err(failed)?);
     let mut waiting = 0;

@@ -33,8 +33,8 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     ensure(stored == counted, || {
         format!("stored user counters are {stored:?}, expected {counted:?}")
     })?;
-    // A shard's copy of the catalogue syncs in several steps, so it may lack an administrator. Once
-    // it has had a user, it never allows anonymous access again.
+    // A shard's copy of the catalogue is synced in several steps, so it may briefly lack an
+    // administrator. A shard that has ever had a user must never allow anonymous access again.
     let is_copy = crate::read::catalogue_progress(store)
         .map_err(failed)?
         .steps

@@ -17,8 +17,8 @@ pub enum Access<'a> {
     Transaction(&'a Transact),
     /// The caller must be the named user or a cluster administrator.
     User(&'a str),
-    /// No permission is needed. The operation names a session that was authorized when it was
-    /// opened, and whose id is known only to that session's stream.
+    /// No permission is needed. The operation names a session, which was authorized when it was
+    /// opened. Only that session's stream knows the session id.
     Session,
     /// The caller must be a cluster administrator.
     ClusterAdmin,

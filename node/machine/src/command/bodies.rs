@@ -77,8 +77,8 @@ impl Op {
     }
 }
 
-/// The published batches that may be grouped by queue, in the order of `Bodies::places`. Appends to
-/// log queues are excluded, since they never share a stored chunk with another batch.
+/// The published batches that may be grouped by queue, in the order of `Bodies::places`. `Append`
+/// commands are excluded, because each is stored as a chunk of its own.
 fn groupable_batches<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
     ops.filter(|op| !matches!(op, Op::Append(_)))
         .flat_map(Op::batches)
@@ -91,8 +91,8 @@ impl Part<'_> {
     }
 
     /// Whether these messages may be moved out of their command, to be stored together with other
-    /// publishes to the queue. Malformed batches stay in the command, which is then rejected.
-    /// Compressed ones stay because they are stored separately.
+    /// publishes to the queue. A malformed batch stays in its command, to be refused later. A
+    /// compressed batch stays too, because it is stored separately.
     fn can_share_chunk(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
             && self.len() == self.messages.len() as u64
@@ -100,8 +100,8 @@ impl Part<'_> {
     }
 }
 
-/// A Raft entry's message bytes grouped by queue: [`Bodies`] before its parts are concatenated.
-/// Keeping the parts separate means that they are copied only once, into the entry.
+/// A Raft entry's message bytes, grouped by queue but not yet concatenated into [`Bodies`].
+/// Delaying the concatenation means that the bytes are copied only once, into the entry.
 #[derive(Default)]
 pub(super) struct GroupedBodies {
     places: Vec<u32>,
@@ -110,8 +110,9 @@ pub(super) struct GroupedBodies {
 }
 
 impl GroupedBodies {
-    /// Moves message bytes out of their commands and groups them by queue, where they can be stored
-    /// together. Offsets fit in a `u32`, since a Raft entry is far below 4 GiB.
+    /// Moves message bytes out of their commands and groups them by queue, so that each queue's
+    /// messages can be stored together. Offsets fit in a `u32`, since a Raft entry is far below 4
+    /// GiB.
     pub(super) fn extract<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
         let mut parts = groupable_batches(ops);
         let mut places = vec![0; parts.len()];

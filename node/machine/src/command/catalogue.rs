@@ -32,13 +32,13 @@ pub struct Layout {
     /// replaced.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// After its last recovery or restore, shard 0 issues positions, lease tokens and ids from this
-    /// number on, so that it repeats no lost one. Since version 7.
+    /// The number from which shard 0 issues positions, lease tokens and ids after its last recovery
+    /// or restore. It is above any number that the lost history issued. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
-    /// The number of Raft voters that automatic replica placement maintains in shard 0, or 0 if it
-    /// does not manage that shard. A new cluster stores this before its first layout revision.
-    /// Since version 7.
+    /// The number of Raft voters that automatic replica placement maintains in shard 0. 0 means
+    /// that shard 0's voters are not managed. A new cluster stores this value before its first
+    /// layout revision. Since version 7.
     #[prost(uint32, tag = "9")]
     pub voters: u32,
     /// The latest shard split, which moves namespaces to a new shard. Since version 7.
@@ -115,16 +115,16 @@ pub struct ShardEntry {
     /// Whether the shard once lost all its replicas and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
-    /// After its last recovery, the shard issues positions, lease tokens and ids from this number
-    /// on. A replica with a lower value has missed that recovery. Since version 7.
+    /// The number from which the shard issues positions, lease tokens and ids after its last
+    /// recovery. A replica that stores a lower number has missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
     /// For a shard that a split has created: how many `Import` commands a replica must have applied
     /// before it serves requests. Since version 7.
     #[prost(uint64, tag = "9")]
     pub imports: u64,
-    /// Whether an operator has chosen the nodes of the shard's replicas, so that only repairs move
-    /// them. Since version 7.
+    /// Whether an operator has chosen the nodes for the shard's replicas. If so, a replica moves
+    /// only to repair the shard. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_pinned: bool,
     /// The node that an operator has chosen as the shard's leader. Empty if none. Since version 7.
@@ -154,11 +154,11 @@ pub struct Placement {
     #[prost(bool, tag = "5")]
     pub is_closing: bool,
     /// The last position, lease token and KV version used by a deleted namespace of the same name.
-    /// This one continues above them.
+    /// The new namespace continues above these numbers.
     #[prost(message, required, tag = "6")]
     pub floor: Floor,
-    /// Whether a shard split has moved the namespace, so that any data it left in other shards is
-    /// outdated. Since version 7.
+    /// Whether a shard split has moved the namespace. If so, any of its data that remains in other
+    /// shards is outdated. Since version 7.
     #[prost(bool, tag = "7")]
     pub was_split: bool,
 }
@@ -213,8 +213,8 @@ pub struct HeirCopy {
 /// such command creates the catalogue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PutLayout {
-    /// The new layout. The command is refused unless this has the same revision as the current
-    /// layout.
+    /// The new layout. Its `revision` must equal that of the current layout, or the command is
+    /// refused.
     #[prost(message, required, tag = "1")]
     pub layout: Layout,
 }
@@ -243,7 +243,7 @@ pub struct ClosePlacement {
     #[prost(uint64, tag = "2")]
     pub revision: u64,
     /// The last position, lease token and KV version that the namespace used. Absent if the
-    /// namespace was not empty and so is not deleted.
+    /// deletion is abandoned because the namespace was not empty.
     #[prost(message, optional, tag = "3")]
     pub ended_at: Option<Floor>,
 }
@@ -260,15 +260,15 @@ pub struct SyncCatalogue {
     /// newer one.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// How many `SyncCatalogue` commands the shard has applied so far. Any other value is refused,
-    /// since these changes were computed for exactly that state.
+    /// How many `SyncCatalogue` commands the shard has applied so far. The changes were computed
+    /// for exactly that state, so the command is refused if the shard's count differs.
     #[prost(uint64, tag = "3")]
     pub step: u64,
     /// The users that are out of date in the shard's copy of the catalogue.
     #[prost(message, repeated, tag = "4")]
     pub users: Vec<UserCopy>,
-    /// The records of who inherited from deleted users that are out of date in the shard's copy of
-    /// the catalogue.
+    /// The inheritance records that are out of date in the shard's copy of the catalogue. Each says
+    /// who inherited a deleted user's exchanges and bindings.
     #[prost(message, repeated, tag = "5")]
     pub heirs: Vec<HeirCopy>,
     /// The namespace placements that are out of date in the shard's copy of the catalogue.

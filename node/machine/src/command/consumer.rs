@@ -70,8 +70,8 @@ pub struct Credit {
     pub away: i32,
 }
 
-/// Whether a consumer is disconnected, which decides whether an expired lease counts against its
-/// message.
+/// Whether a consumer is disconnected. This decides how an expired lease counts against the
+/// message: as a failure, as a consumer death, or not at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Away {
@@ -140,7 +140,7 @@ pub struct SettleRange {
 }
 
 impl SettleRange {
-    /// Stands in `reason` for a failure reason that was too long to include. That range of messages
+    /// The value of `reason` if the failure reason was too long to include. This range of messages
     /// is then refused, but the rest of the command is applied.
     pub const REASON_TOO_LONG: u32 = u32::MAX;
 }

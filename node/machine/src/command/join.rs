@@ -32,12 +32,13 @@ pub struct Join {
     /// For a signal: the event's payload, as JSON.
     #[prost(string, tag = "8")]
     pub event: String,
-    /// The partition that stores the state of the fan-in or event. This is 0, unless the leader
-    /// found state that an older client wrote in another partition.
+    /// The partition that stores the state of the fan-in or event. This is normally 0. It differs
+    /// if the leader found that an older client had written the state in another partition.
     #[prost(uint32, tag = "9")]
     pub home: u32,
-    /// If set, this `Join` cancels a wait for the event whose message would go to `queue`. If
-    /// `queue` is empty, it deletes the state of the fan-in or event. Used only between partitions.
+    /// If set, this `Join` is a removal, which is only sent between partitions. With a `queue`, it
+    /// cancels the wait that would publish to that queue. Without one, it deletes the state of the
+    /// fan-in or event.
     #[prost(bool, tag = "10")]
     pub removes: bool,
     /// With `removes`: an incomplete fan-in or event is kept instead of being deleted. See
@@ -48,8 +49,8 @@ pub struct Join {
 
 impl Join {
     /// Whether the first `Join` in `all` with this KV key reports a finished child or a signal. If
-    /// so, a transaction that also deletes the key must keep an incomplete fan-in or event: key
-    /// writes are applied first, so the `Join` would find its state gone.
+    /// so, the transaction must not delete the key of an incomplete fan-in or event. Deletions are
+    /// applied first, so the `Join` would find no state.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)
@@ -61,7 +62,8 @@ impl Join {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum JoinKind {
-    /// Marks a child of a fan-in as done. The last child to finish publishes its message.
+    /// Marks a child of a fan-in as done. If this is the last child to finish, `Join::message` is
+    /// published.
     Child = 0,
     /// Sets a fan-in's timeout. If the fan-in is still incomplete by then, it ends and
     /// `Join::message` is published.

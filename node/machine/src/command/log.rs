@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::Retain;
 use crate::limits::TTL_MS_MAX;
 
-/// The message count limit that stands for unlimited retention in a log queue. JSON can represent
-/// it exactly.
+/// The message count limit that stands for unlimited retention in a log queue. It is the largest
+/// integer that JSON clients can represent safely.
 pub const UNLIMITED_COUNT: u64 = (1 << 53) - 1;
 
 /// Kafka's default limits on the age and size of a log segment.
@@ -57,8 +57,9 @@ pub struct LogConfig {
 }
 
 impl LogSettings {
-    /// The maximum age and size of Kafka's active segment, which is not compacted. Both are read
-    /// from `configs`, because topics from before version 7 store them nowhere else.
+    /// The maximum age and size of Kafka's active segment, the newest part of a log, which
+    /// compaction skips. Topics from before version 7 store both limits only in `configs`, so they
+    /// are read from there.
     pub(crate) fn segment_limits(&self) -> (u64, u64) {
         if self.configs.is_empty() {
             return (0, 0);
@@ -75,8 +76,8 @@ impl LogSettings {
     }
 
     /// Converts a log's settings to a queue's retention policy. The result always sets a limit,
-    /// since a queue without one keeps no messages that no subscription needs. Subscriptions of the
-    /// log still get every message.
+    /// because a queue without a limit deletes messages as soon as no subscription needs them.
+    /// Subscriptions of the log still get every message.
     pub(crate) fn retain(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX {
             0
@@ -188,8 +189,8 @@ pub struct Sequence {
     /// Whether the batch belongs to the producer's open transaction.
     #[prost(bool, tag = "4")]
     pub is_transactional: bool,
-    /// Set if an earlier batch of the producer may have failed. If the partition has seen no batch
-    /// from the producer, it then accepts only sequence number 0.
+    /// Set if an earlier batch of the producer may have failed. A partition that has seen no batch
+    /// from this producer then accepts only sequence number 0.
     #[prost(bool, tag = "5")]
     pub follows: bool,
     /// Identifies the user who may use the producer id. The same id with another owner is a
@@ -215,8 +216,9 @@ pub struct Mark {
     /// numbers at 0.
     #[prost(uint32, tag = "4")]
     pub epoch: u32,
-    /// The transaction's serial number; 0 means the open transaction. It grows with each
-    /// transaction of the producer, so a late command changes nothing.
+    /// The transaction's serial number, which grows with each transaction of the producer. A
+    /// delayed command for an earlier transaction therefore changes nothing. 0 means the open
+    /// transaction.
     #[prost(uint64, tag = "5")]
     pub serial: u64,
     /// A [`Marker`]: begin, commit or abort.

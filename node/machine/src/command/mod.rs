@@ -127,8 +127,8 @@ pub struct Tick {}
 /// Allocates node ids for new members. See [`Op::GiveNodeIds`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct GiveNodeIds {
-    /// The highest node id among the current members. New ids start above it, since the founding
-    /// members got theirs before the log existed.
+    /// The highest node id among the current members. New ids start above it. The state machine
+    /// cannot know this id, because the founding members got their ids before the log existed.
     #[prost(uint64, tag = "1")]
     pub above: u64,
     /// How many node ids to allocate. With 0, the command only records `above`.

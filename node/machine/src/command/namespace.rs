@@ -2,12 +2,12 @@
 
 use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV_KEYS_MAX};
 
-/// The prefix of the KV keys that record idempotency keys. Its first character is a Unicode
-/// noncharacter, which applications do not use and which sorts after all their keys.
+/// The prefix of the KV keys that record idempotency keys. It starts with a Unicode noncharacter,
+/// so it sorts after all application keys and does not collide with them.
 pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 
-/// The prefix of the KV keys that only record that a Kafka topic was refused. They hold no user
-/// data, so since version 7 they are deleted with their namespace.
+/// The prefix of the KV keys that mark a Kafka topic as refused. These keys hold no user data, so
+/// since version 7 they are deleted with their namespace.
 pub const REFUSED_TOPIC_PREFIX: &str = "$kafka/refused/";
 
 /// The KV key with the schema registry's counters and defaults. Since version 7, it is deleted with

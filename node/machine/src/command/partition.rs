@@ -27,9 +27,9 @@ pub struct PartitionQueue {
     /// other errors, but always refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
-    /// If set, asking for the partition count that the queue already has changes nothing. Otherwise
-    /// such a request can make the namespace spread its partition-local KV keys over that many
-    /// partitions. Since version 7.
+    /// If set, asking for the queue's current partition count changes nothing. If unset, such a
+    /// request may still spread the namespace's partition-local KV keys over that many partitions.
+    /// Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
     /// If set, the new partitions start delivering without waiting for partition 0 to finish the
@@ -62,13 +62,14 @@ pub struct Relay {
     /// need not remember them for deduplication. Only for `Cargo::Unplaced`. Since version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
-    /// If set, these workflow messages (child runs, signals, cancels and resumes) are delivered
-    /// ahead of earlier relayed batches that the workflow's queue refuses. Since version 7.
+    /// If set, these workflow messages (child runs, signals, cancels and resumes) are delivered out
+    /// of order. They overtake earlier relayed batches that are blocked because the workflow's
+    /// queue refuses them. Since version 7.
     #[prost(bool, tag = "7")]
     pub overtakes: bool,
-    /// Confirms that the source partition has deleted the batches that were delivered out of order:
-    /// the last relay number in the latest [`Reply::Overtaken`](crate::reply::Reply::Overtaken).
-    /// Since version 7.
+    /// Confirms that the source partition has deleted the batches that were delivered out of order.
+    /// The value is the last relay number in the latest
+    /// [`Reply::Overtaken`](crate::reply::Reply::Overtaken). Since version 7.
     #[prost(uint64, tag = "8")]
     pub overtaken: u64,
 }
@@ -136,8 +137,8 @@ pub struct Parcel {
     /// options, and discarded if the queue has been deleted.
     #[prost(bool, tag = "6")]
     pub is_routed: bool,
-    /// The id that the messages' queue has in partition 0, which tells it from other queues of the
-    /// same name. Set for `Cargo::Placed`, and for messages that an exchange routed.
+    /// The id of the messages' queue in partition 0. It distinguishes that queue from others with
+    /// the same name. Set for `Cargo::Placed`, and for messages that an exchange routed.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
     /// The relay number of the latest queue definition (settings) that the source partition had.
@@ -149,9 +150,10 @@ pub struct Parcel {
     /// version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// Keeps a fan-in's or event's message from overtaking earlier messages for the same queue. Set
-    /// on a relayed `Join` if its source partition has yet to relay such messages, and on the
-    /// resulting message, which waits for them. Since version 7.
+    /// Keeps a fan-in's or event's message from overtaking earlier messages for the same queue. A
+    /// relayed `Join` has this flag if its source partition has yet to relay such messages. The
+    /// message that the `Join` publishes inherits the flag, and waits for the earlier ones. Since
+    /// version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
     /// Set if the batch is a single message that concerns a workflow run, such as a step or a
@@ -229,12 +231,12 @@ pub struct Definition {
     /// same name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// For recovery after a data loss: the relay number of the queue's last definition that the
-    /// sending partition has from before the loss.
+    /// For recovery after a data loss: the relay number of the sending partition's last definition
+    /// of this queue from before the loss.
     #[prost(uint64, tag = "7")]
     pub known: u64,
-    /// For recovery after a data loss: partition 0 has lost any definitions of the queue with relay
-    /// numbers between `known` and this one.
+    /// For recovery after a data loss: partition 0 has lost the queue's definitions whose relay
+    /// numbers lie between `known` and `lost_below`.
     #[prost(uint64, tag = "8")]
     pub lost_below: u64,
     /// The names of the subscriptions that were created, updated or deleted since the queue's
@@ -245,8 +247,8 @@ pub struct Definition {
     /// nothing has changed.
     #[prost(message, optional, boxed, tag = "10")]
     pub before: Option<Box<Definition>>,
-    /// Set when a partition sends its newer definition back to partition 0, which lost data: the
-    /// relay number of the outdated definition that it received.
+    /// Set when a partition replies to an outdated definition from partition 0, which has lost
+    /// data, with its own newer one. The value is the relay number of the outdated definition.
     #[prost(uint64, tag = "11")]
     pub answers: u64,
     /// The log settings, if the queue is a log queue.

@@ -17,9 +17,9 @@ pub struct OpenProducer {
     /// Identifies the client that opens the session: 16 random bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub holder: Bytes,
-    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if that
-    /// session has ended or now has another holder. A value of 0 takes the session over, or creates
-    /// it.
+    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. The command is
+    /// refused if that session has ended or now has another holder. 0 means to take over the
+    /// session by name, or to create it.
     #[prost(uint64, tag = "5")]
     pub resume: u64,
 }
@@ -63,8 +63,8 @@ pub struct Publish {
     /// [compressed](crate::compression) them.
     #[prost(bytes = "bytes", tag = "8")]
     pub messages: Bytes,
-    /// The bitwise OR of all the messages' [`crate::message::attributes`]. The leader parses each
-    /// message anyway when it admits the publish, so the state machine need not parse them again.
+    /// The bitwise OR of all the messages' [`crate::message::attributes`]. The leader computes it
+    /// while validating the publish, which saves the state machine from parsing the messages.
     #[prost(uint32, tag = "9")]
     pub attributes: u32,
     /// Identifies the schema against which the leader validated the new messages: the queue's

@@ -35,8 +35,8 @@ pub struct Validated {
     /// Identifies the schema that the leader validated against. See [`QueueSettings::rule`].
     #[prost(uint32, tag = "2")]
     pub rule: u32,
-    /// The validated messages that reach the queue by routing instead of naming it, as ascending
-    /// indexes among all messages of the transaction.
+    /// The validated messages that are routed to the queue by subject or exchange. Each is given by
+    /// its index among all messages of the transaction, in ascending order.
     #[prost(uint32, repeated, tag = "3")]
     pub routed: Vec<u32>,
     /// The indexes of the routed messages that violate the schema. The queue rejects them, if the

@@ -52,7 +52,7 @@ pub struct QueueSettings {
 }
 
 impl QueueSettings {
-    /// Returns these settings, with the existing queue's values for those that they omit.
+    /// Returns these settings, with each omitted setting taken from `existing`.
     pub(crate) fn with_omitted_from(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
             (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {

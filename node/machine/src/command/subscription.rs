@@ -67,8 +67,8 @@ pub struct CreateSub {
     /// on.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
-    /// Whether the subscription is a Kafka share group, whose consumers never use partition-local
-    /// KV keys. Since version 7.
+    /// Whether the subscription is a Kafka share group. A share group's consumers never use
+    /// partition-local KV keys. Since version 7.
     #[prost(bool, tag = "8")]
     pub is_share_group: bool,
 }

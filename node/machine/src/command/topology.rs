@@ -30,27 +30,27 @@ pub struct QueueOptions {
     /// limit.
     #[prost(uint32, tag = "4")]
     pub max_priority: u32,
-    /// The header whose value becomes the key of a message that arrives through an exchange without
-    /// one. If the header name is empty, the routing key is used.
+    /// The name of the header that supplies the message key, for messages that arrive through an
+    /// exchange without a key. An empty name means that the routing key is used.
     #[prost(string, optional, tag = "5")]
     pub key_header: Option<String>,
     /// Where the `default` subscription sends the messages that it gives up on.
     #[prost(message, optional, tag = "6")]
     pub dead_letter: Option<DeadLetter>,
-    /// The header whose value becomes the id of a message that arrives through an exchange without
-    /// one.
+    /// The name of the header that supplies the message id, for messages that arrive through an
+    /// exchange without an id.
     #[prost(string, optional, tag = "7")]
     pub id_header: Option<String>,
     /// If set, the queue's length limits count only messages that wait for a consumer. Since
     /// version 6.
     #[prost(message, optional, tag = "8")]
     pub ready_limit: Option<ReadyLimit>,
-    /// If set, only the oldest consumer of the `default` subscription gets messages, not counting
-    /// those with `Role::Passive`. Fixed when the queue is created. Since version 6.
+    /// If set, only the oldest consumer of the `default` subscription gets messages. Consumers with
+    /// `Role::Passive` do not count. Fixed when the queue is created. Since version 6.
     #[prost(bool, tag = "9")]
     pub single_active: bool,
-    /// A message that arrives through an exchange gets priority 0 if its own is at or below this
-    /// value. Since version 6.
+    /// The highest priority that counts as normal. A message that arrives through an exchange with
+    /// this priority or a lower one gets priority 0. Since version 6.
     #[prost(uint32, tag = "10")]
     pub normal_priority: u32,
 }
@@ -59,12 +59,12 @@ pub struct QueueOptions {
 /// then counts only their bodies.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ReadyLimit {
-    /// Set if the queue's length limit is 0. The queue's settings then store 1, because 0 means no
-    /// limit there.
+    /// Set if the queue's length limit is 0. `QueueSettings::max_length` then holds 1, because a 0
+    /// in that field means no limit.
     #[prost(bool, tag = "1")]
     pub zero_length: bool,
-    /// Set if the queue's byte limit is 0. The queue's settings then store 1, because 0 means no
-    /// limit there.
+    /// Set if the queue's byte limit is 0. `QueueSettings::max_bytes` then holds 1, because a 0 in
+    /// that field means no limit.
     #[prost(bool, tag = "2")]
     pub zero_bytes: bool,
 }

@@ -21,12 +21,12 @@ pub struct Transact {
     /// The producer session's epoch, which grows each time it is opened. A stale value is refused.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
-    /// The transaction's unique number in the session, at least 1. These numbers are independent of
-    /// those of [`super::Publish`], and may have gaps.
+    /// The transaction's sequence number: unique in the session, and at least 1. Transactions are
+    /// numbered independently of [`super::Publish`] commands, and may skip numbers.
     #[prost(uint64, tag = "4")]
     pub seq: u64,
-    /// The producer has received the receipts of its transactions up to this sequence number, so
-    /// they can be deleted.
+    /// The producer has received its transaction receipts up to this sequence number, so those
+    /// receipts can be deleted.
     #[prost(uint64, tag = "5")]
     pub acked_seq: u64,
     /// Preconditions, which are checked first.
@@ -104,8 +104,8 @@ pub enum QuotaUse {
     Exempt = 2,
 }
 
-/// The result of a message that is acknowledged, or the progress of one whose lease is extended. It
-/// is ignored if the message has no id, or its subscription keeps no status.
+/// The result of an acknowledged message, or the progress of a message whose lease is extended. The
+/// report is ignored if the message has no id, or if the subscription keeps no statuses.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Report {
     /// The index of the lease in [`Transact::settle`]. Its range must have exactly one message.
@@ -137,9 +137,9 @@ pub struct Cancel {
     pub in_any_state: bool,
 }
 
-/// A parked message that a transaction removes from a subscription. The message counts as done in
-/// that subscription. The messages that it blocked become deliverable again, including any that
-/// were parked with its key.
+/// A parked message that a transaction removes from a subscription, where it then counts as done.
+/// Messages that it blocked become deliverable again, and so do messages that were parked because
+/// they share its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
     /// The queue's name.

@@ -121,8 +121,8 @@ pub struct Entry {
     /// again.
     #[prost(bool, tag = "14")]
     pub republishes: bool,
-    /// For a signal that the workflow run never read: whether a copy was sent to the queue that
-    /// collects the workflow's unread signals.
+    /// For a signal that the workflow run never read: whether the signal was copied to the
+    /// workflow's queue for unread signals.
     #[prost(bool, tag = "15")]
     pub is_forwarded: bool,
     /// In [`EntryKind::StepRetry`]: the step's function succeeded, but its result or transaction
@@ -309,8 +309,8 @@ impl AddressKind {
     }
 }
 
-/// Identifies a workflow run permanently, by position: a run's id can be reused, but its position
-/// cannot.
+/// Identifies a workflow run permanently, by the position of the message that started it. A run's
+/// id can be reused, but that position cannot.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RunRef {
     /// The workflow run's partition, as `namespace@partition`.
@@ -324,7 +324,8 @@ pub struct RunRef {
     pub position: u64,
 }
 
-/// The outcome of a workflow step that a queue's consumer handled, on its way to the calling run.
+/// The outcome of a workflow step whose message a consumer has handled. It is sent back to the
+/// calling run.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StepOutcome {
     /// The calling workflow run.

@@ -13,8 +13,9 @@ use crate::store::{Read, StoreError};
 #[derive(Clone, Default)]
 pub(crate) struct Body {
     stored: Bytes,
-    /// Caches the last partially read block, decompressed, with its offset in the uncompressed
-    /// bytes. This helps because readers fetch one message at a time.
+    /// Caches the last block that was read only in part: its offset in the uncompressed bytes, and
+    /// its decompressed contents. Readers fetch one message at a time, so they often need the same
+    /// block again.
     last: RefCell<Option<(usize, Bytes)>>,
     heads: OnceCell<Vec<Head>>,
 }
@@ -35,8 +36,8 @@ impl Body {
         is_compressed(&self.stored)
     }
 
-    /// The fields of the message at `index` other than its body and content type, which a
-    /// compressed row also stores uncompressed. `None` for a plain row.
+    /// The fields of the message at `index`, except its body and content type. A compressed row
+    /// stores these fields uncompressed too. `None` if the row is not compressed.
     pub(crate) fn head(&self, index: usize) -> Option<Bytes> {
         let heads = self
             .heads

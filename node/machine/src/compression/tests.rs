@@ -81,8 +81,8 @@ fn flipping_any_bit_of_a_block_never_yields_different_messages() {
         let stored =
             compress(codec, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
         let mut detected = 0;
-        // Skip the magic bytes: a row whose magic is damaged fails the length and checksum checks
-        // of its chunk.
+        // Skip the magic bytes. Damage to them is detected elsewhere, by the chunk's length and
+        // checksum checks.
         for bit in 8 * block::MAGIC.len()..8 * stored.len() {
             let mut damaged = stored.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);

@@ -52,8 +52,8 @@ pub(crate) fn class_by_routing_keys(message: &Message) -> Class {
     routing_classes_of(message, &[]).swap_remove(0)
 }
 
-/// Finds a more specific routing class than `of.class` that this dead letter belongs to, and whose
-/// outbox already has dead letters waiting.
+/// Finds an outbox in which this dead letter must wait behind earlier ones, and returns that
+/// outbox's routing class. Only classes more specific than `of.class` are considered.
 pub(crate) fn find_waiting_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -82,8 +82,8 @@ pub(crate) fn find_waiting_class<S: Store>(
     Ok(None)
 }
 
-/// Chooses the routing class of a blocked dead letter, which selects the outbox that it waits in.
-/// `named` lists the headers that are matched by the bindings on the dead letter's path.
+/// Chooses the routing class of a blocked dead letter. The class selects the outbox in which the
+/// dead letter waits. `named` lists the headers that the bindings on its path match on.
 pub(crate) fn finest_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

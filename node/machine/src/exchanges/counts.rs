@@ -13,8 +13,8 @@ use crate::versions::OUTBOXES;
 const COUNTED_FROM: u64 = 32;
 
 /// Reads the number of bindings under a key prefix, if it has a counter row. The read is not
-/// charged to the work budget, because entries of earlier versions did not make it, and must use
-/// the same budget when replayed.
+/// charged to the work budget. Earlier versions did not make it, and their Raft entries must cost
+/// the same when replayed.
 fn read_counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
     row::get_u64(tx.rows.uncharged_store(), &key::binding_count(prefix))
 }

@@ -52,8 +52,8 @@ fn leading_words(key: &str, words: usize) -> &str {
 pub(super) struct Headers<'m>(BTreeMap<&'m [u8], BTreeSet<&'m [u8]>>);
 
 impl<'m> Headers<'m> {
-    /// Collects a message's headers. With `with_derived`, also includes the headers that are packed
-    /// into another header's value, and those that AMQP consumers get for a dead letter.
+    /// Collects a message's headers. `with_derived` adds two more kinds: headers packed into
+    /// another header's value, and the headers that AMQP consumers see on a dead letter.
     pub(super) fn of(message: &'m Message, with_derived: bool) -> Self {
         let mut all = Self::default();
         for header in &message.headers {

@@ -29,8 +29,8 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
     tx.rows.delete(&key::options(id))
 }
 
-/// Adapts a message's priority, time to live, key and id to a queue. A client that publishes to an
-/// exchange cannot do that, because it does not know the queue.
+/// Adapts a message's priority, time to live, key and id to the queue that an exchange routed it
+/// to. The publishing client cannot do this, because it does not know the queue.
 pub(crate) struct Adapter {
     settings: QueueSettings,
     options: QueueOptions,

@@ -8,8 +8,8 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// A second routing pass that finds the queues a message missed because their bindings' owners lack
-/// permission.
+/// A second routing pass. It finds the queues that a message missed because the owner of a binding
+/// lacks permission.
 pub(crate) struct Missed<'m>(Walk<'m>);
 
 impl<'m> Missed<'m> {
@@ -21,8 +21,8 @@ impl<'m> Missed<'m> {
         applies.then(|| Self(Walk::new(tx, namespace).ignoring_owners()))
     }
 
-    /// The first queue that the message misses only because the owners of its bindings lack
-    /// permission. `reached` lists the queues that it does reach.
+    /// The first queue that the message misses only because the owner of a binding lacks
+    /// permission. `reached` lists the queues that the message does reach.
     pub(crate) fn queue<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,

@@ -131,7 +131,7 @@ fn index_next_messages<S: Store>(
         .published_at_ms()
         .saturating_add(grace_period_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
-        // Recheck early, because the grace period before a chunk is compacted shrinks if the
+        // Recheck before the chunk's grace period ends, because that period shrinks if the
         // namespace fills up. All logs recheck at the same time, so that they share one Raft entry.
         let recheck_ms =
             (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
@@ -182,8 +182,8 @@ fn is_ahead_of_any_cursor<S: Store>(
     Ok(false)
 }
 
-/// Whether compaction must index a chunk's keys before the chunk is deleted, because its messages
-/// may replace those of an older chunk.
+/// Whether compaction must index a chunk's keys before the chunk is deleted. That is so while the
+/// chunk's messages may replace messages in an older chunk.
 pub(crate) fn must_index<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -198,8 +198,8 @@ pub(crate) fn must_index<S: Store>(
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
-/// Resumes compaction of a chunk: schedules the tombstone removal or rewrite that was skipped while
-/// a subscription or a pending dead letter needed it.
+/// Resumes compaction of a chunk. Schedules the tombstone removal or rewrite that was skipped while
+/// a subscription or a pending dead letter needed the chunk.
 pub(crate) fn resume<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -238,9 +238,9 @@ pub(crate) fn after_unpin<S: Store>(
     chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
 }
 
-/// By how many bytes a dead letter or other copy from this queue may exceed the byte quota. While
-/// it waits, compaction cannot free its source chunk, so a full quota must not block it or the
-/// copies behind it.
+/// By how many bytes a dead letter or other copy from this queue may exceed the byte quota.
+/// Compaction cannot free a chunk while a copy from it is waiting. A full quota must therefore
+/// block neither that copy nor the copies behind it.
 pub(crate) fn copy_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -273,8 +273,9 @@ fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
             && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
 }
 
-/// How long compaction leaves a new chunk alone. The period is shortened near the byte quota, so
-/// that replaced records neither use up the quota nor leave too little of it for the largest batch.
+/// How long compaction leaves a new chunk alone. The period is shortened near the byte quota.
+/// Otherwise replaced records could use up the quota, or leave too little room for the largest
+/// batch.
 fn grace_period_ms<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -294,8 +295,8 @@ fn grace_period_ms<S: Store>(
     })
 }
 
-/// Whether this is the log's last chunk. As in Kafka, it is kept, because many clients cannot read
-/// past a gap at the end of a log.
+/// Whether this is the log's last chunk. As in Kafka, compaction keeps that chunk, because many
+/// clients cannot read past a gap at the end of a log.
 fn is_last_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -323,8 +324,8 @@ fn purge_next_tombstones<S: Store>(
         if due_ms > tx.now_ms {
             return Ok(Progress::WaitsUntil(due_ms));
         }
-        // Keep the tombstones while a subscription needs the chunk: one that has parked a tombstone
-        // must still find it after a seek. `resume` removes them later.
+        // Keep the tombstones while a subscription needs the chunk. A subscription that has parked
+        // a tombstone must still find it after a seek. `resume` removes the tombstones later.
         if tx.version < JOINS || !chunks::is_needed(tx, id, &chunk)? {
             remove_tombstones(tx, id, &chunk, info)?;
         } else if is_ahead_of_any_cursor(tx, id, &chunk)? {

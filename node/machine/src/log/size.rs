@@ -42,8 +42,8 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
-/// Schedules ticks to start measuring every log's size with [`configure`]. An append would also do
-/// that, but appends are refused while the quota is full.
+/// Schedules ticks to start measuring every log's size with [`configure`]. This cannot wait for a
+/// log's next append, because a full quota refuses appends.
 pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let logs = key::all(Table::Log);
     if tx.rows.first(&logs, &logs.end())?.is_some() {
@@ -60,8 +60,8 @@ pub(crate) fn start_measuring_logs<S: Store>(
     until: u64,
 ) -> Result<bool, StoreError> {
     let all = key::all(Table::Queue);
-    // Check the entry's version: entries of version 6 can still follow the one that raised the
-    // active version.
+    // Check this Raft entry's format version. Entries of version 6 can still arrive after the
+    // active version was raised.
     while tx.version >= JOINS && tx.rows.touched() < until {
         let Some((row, _)) = tx.rows.first(at.as_ref().unwrap_or(&all), &all.end())? else {
             return Ok(true);
@@ -81,7 +81,7 @@ pub(crate) fn start_measuring_logs<S: Store>(
 }
 
 /// For a chunk written by version 6: adds the size of its compacted messages to
-/// [`LogSize::replaced_bytes`]. Returns whether that has changed `info`.
+/// [`LogSize::replaced_bytes`]. Returns whether `info` was changed.
 pub(super) fn count_legacy_replaced_bytes(
     queue: &mut Queue,
     chunk: &Chunk,
@@ -120,8 +120,8 @@ pub(crate) fn add(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
     update_counters(queue, chunk, info, u64::saturating_add);
 }
 
-/// Subtracts a chunk from the log's size counters. Call before changing anything that affects its
-/// size, and add it again afterwards.
+/// Subtracts a chunk from the log's size counters. Call this before changing anything that affects
+/// the chunk's size, and call `add` afterwards.
 pub(crate) fn subtract(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
     update_counters(queue, chunk, info, u64::saturating_sub);
 }
@@ -149,7 +149,8 @@ pub(crate) fn chunk_info_if_measured<S: Store>(
 }
 
 /// The size that a log would have without its oldest chunk, as retention counts it. Chunks that are
-/// not compacted yet do not count, because they would push out keys that fit after compaction.
+/// not compacted yet are left out. Counting them would make retention delete keys that fit once
+/// compaction is done.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
@@ -164,8 +165,8 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
             .saturating_sub(oldest.bytes_up_to(oldest.end()))
 }
 
-/// The age that the first chunk not yet indexed by compaction must reach before it is compacted. 0
-/// if a full segment of such data follows it.
+/// How old the first chunk that compaction has not indexed must be before it is compacted. Returns
+/// 0 if a full segment of unindexed data follows the chunk.
 pub(crate) fn min_compaction_age_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = size_contributions(queue, chunk, info);

@@ -27,7 +27,7 @@ pub(super) fn can_split<S: Store>(
     Ok((is_plain || tx.version >= JOINS) && tx.queue(id)?.ready_limit.is_none())
 }
 
-/// Splits a compacted chunk into one chunk per range of remaining messages. They keep their
+/// Splits a compacted chunk into one chunk per range of remaining messages. The messages keep their
 /// positions and their byte offsets in the queue.
 pub(super) fn split<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -72,7 +72,8 @@ pub(super) fn split<S: Store>(
                 chunks::schedule_expiry(tx, id, time_ms, first, count)?;
             }
         }
-        // The chunk's transaction has committed: an aborted chunk has no remaining messages.
+        // Clear `transaction`. It must have committed, because a chunk of an aborted transaction
+        // has no remaining messages.
         let info = LogChunk {
             removed: Vec::new(),
             transaction: 0,

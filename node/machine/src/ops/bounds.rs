@@ -67,8 +67,8 @@ impl Bounds {
         queue: QueueId,
     ) -> Result<(), Stop> {
         self.reached += tx.queue(queue)?.subs.len() as u64;
-        // Refuse a batch for a queue whose earlier routed messages were left to later entries,
-        // because it would overtake them.
+        // Refuse a batch if earlier routed messages for the same queue were left to later Raft
+        // entries. The batch would overtake those messages.
         if self.reached <= TRANSACTION_REACH_MAX && !self.deferred.contains(&queue) {
             return Ok(());
         }

@@ -84,8 +84,8 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     workflows::resume(tx)?;
     scan::resume(tx)?;
     if is_complete && !awaits_consumers(tx)? {
-        // Collect garbage only now: after a seek or purge, consumers read the subscription's old
-        // state until they have been moved to the new one.
+        // Collect garbage only after all consumers have migrated. After a seek or purge, a consumer
+        // reads the subscription's old state until it is moved to the new state.
         garbage::sweep(tx)?;
     }
     split::sweep(tx)?;
@@ -249,7 +249,7 @@ fn end_within_budget<S: Store>(
 }
 
 /// The position up to which the work budget allows expiring leases. Unlike [`end_within_budget`],
-/// it allows for each expiry revoking the other leases of its message key.
+/// this includes the cost of revoking the other leases of each expired message's key.
 fn lease_end_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -384,8 +384,8 @@ fn expire_messages<S: Store>(
     Ok(Some(part(to)))
 }
 
-/// Removes a producer session that has been idle for its time to live. Otherwise resets its timer,
-/// which publishes do not do.
+/// Removes a producer session that has been idle for its time to live. If the session was used
+/// since, sets its timer again. Publishes do not move the timer themselves.
 fn expire_producer_if_idle<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],

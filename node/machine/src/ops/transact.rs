@@ -44,8 +44,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     rules::check_named_queue_schemas(tx, namespace, command)?;
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
-    // Limit the routing work per Raft entry here. Its cost depends on the state, so the leader
-    // cannot limit it when it batches commands.
+    // Limit the routing work per Raft entry here. The leader cannot do that when it batches
+    // commands, because the cost of routing depends on the state.
     if is_routed
         && tx.version >= OUTBOXES
         && tx
@@ -103,8 +103,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check(tx)?;
         }
-        // Repeat the KV deletions. The first pass spared any incomplete fan-in or event, which this
-        // transaction may have completed since.
+        // Repeat the KV deletions. The first pass kept any incomplete fan-in or event, and this
+        // transaction may have completed it since.
         for put in command
             .put
             .iter()
@@ -301,8 +301,8 @@ fn take_parked<S: Store>(
     let queue = lookup::queue(&tx.rows, &command.namespace, &one.queue)?;
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
     settings::forbid_removal(tx, queue)?;
-    // Refuse to take a parked message that a workflow step awaits: the step would fail, although a
-    // copy that the transaction publishes could still take effect.
+    // Refuse to remove a parked message that a workflow step awaits. The step would be reported as
+    // failed, yet a copy published by this transaction could still take effect.
     if outcomes::is_awaited(tx, sub, one.position)? {
         return Err(Refusal::InUse {
             name: one.queue.clone(),

@@ -17,8 +17,8 @@ pub struct Held {
     /// The leases in the order in which they were granted, which is mostly by priority and then by
     /// position.
     pub leases: Vec<Lease>,
-    /// The subscription's next lease token when the state was read. A lease with an earlier token
-    /// is in `leases`, or is no longer held.
+    /// The subscription's next lease token when the state was read. Any lease of this consumer with
+    /// an earlier token is either in `leases` or no longer held.
     pub next_token: u64,
 }
 

@@ -26,8 +26,8 @@ use crate::{lookup, quotas};
 
 /// The maximum number of incomplete fan-ins that `explain` reports for one queue.
 const FAN_INS_LISTED: usize = 20;
-/// All queues share one outbox for relaying `Join`s to another partition. Those for one blocked
-/// queue may fill about `1 / BACKLOG_SHARE` of it.
+/// All queues share one outbox for relaying `Join`s to another partition. The `Join`s for one
+/// blocked queue may fill about `1 / BACKLOG_SHARE` of that outbox.
 const BACKLOG_SHARE: u64 = 8;
 
 /// Maps each partition of a namespace that this shard stores to its internal namespace id.
@@ -105,9 +105,9 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
-        // Leave `pinned_bytes` out of the quota check: it includes messages being relayed, which
-        // may be waiting for this `Join` to be acknowledged. Their source partitions already limit
-        // them.
+        // Leave `pinned_bytes` out of the quota check. It includes messages that are being relayed,
+        // and those may be waiting for this `Join` to be acknowledged. Their source partitions
+        // already limit their size.
         let holds = Namespace {
             pinned_bytes: 0,
             ..quotas::read_usage(store, id)?
@@ -116,8 +116,8 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     }
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,
-        // Any child may turn out to be the last one, which publishes the fan-in's message, because
-        // other children's reports may still be on their way from other partitions.
+        // Treat any child as if it were the last one, which publishes the fan-in's message. The
+        // reports of all other children may already be on their way from other partitions.
         (JoinKind::Child, record) => {
             record.is_none_or(|it| it.open_children().is_some())
                 || lookup::whole_queue(store, namespace, &join.queue).is_ok()
@@ -182,9 +182,9 @@ pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool,
     Ok(exceeds_backlog_share(outbox.messages, outbox.bytes))
 }
 
-/// For each given queue and message key, finds the last `Join` that will publish such a message and
-/// that this partition is still relaying. The iterator `messages` is consumed only if the partition
-/// is relaying any `Join`.
+/// For each given queue and message key, finds the last `Join` that will publish a message with
+/// that queue and key. Only `Join`s that this partition is still relaying count. If there are none,
+/// the iterator `messages` is not consumed.
 pub fn joins_ahead<'a>(
     store: &impl Read,
     namespace: &str,
@@ -260,8 +260,8 @@ fn last_relay_number_with_tag(
     last.map(|(place, _)| key::last_u64(&place)).transpose()
 }
 
-/// Whether the fan-in or event under `key` can still complete, because it lacks a child, its signal
-/// or a message that waits for it.
+/// Whether the fan-in or event under `key` is incomplete and can still complete. A fan-in then
+/// lacks a child, and an event lacks either its signal or its wait.
 pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let Ok(key) = KvKey::of(key) else {
@@ -272,8 +272,8 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
         Found::Record(record) => return Ok(record.is_open()),
         _ => return Ok(false),
     };
-    // The event's timeout is a delayed message. Check that message too, because the event's stored
-    // state does not change when the timeout fires or is cancelled.
+    // The wait's timer is a delayed message. Check that message too, because the event's stored
+    // state does not change when the timer fires or is cancelled.
     let Some(timer) = then.timer else {
         return Ok(false);
     };

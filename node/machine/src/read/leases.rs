@@ -25,9 +25,9 @@ pub fn lease_messages(store: &impl Read, lease: &Lease) -> Result<Vec<Leased>, S
     Ok(lease_part(store, lease, usize::MAX)?.0)
 }
 
-/// Like [`lease_messages`], but stops once the messages reach `bytes_max` bytes, although the last
-/// message may exceed that limit. Also returns how many of the lease's positions it covered: the
-/// next part begins after them.
+/// Like [`lease_messages`], but stops once the messages reach `bytes_max` bytes. The last message
+/// may exceed that limit. Also returns how many of the lease's positions were covered, so that the
+/// next call can continue after them.
 pub fn lease_part(
     store: &impl Read,
     lease: &Lease,

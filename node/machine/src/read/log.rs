@@ -160,8 +160,8 @@ fn read_bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds,
         None => chunk::from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
     };
     if row.settings.retain.latest_per_key {
-        // As in a compacted Kafka topic, a message that a newer one of its key has superseded keeps
-        // its offset in the readable range.
+        // As in a compacted Kafka topic, the readable range still includes the offsets of messages
+        // that were superseded by a newer message with the same key.
         first = first.min(row.passed_to);
     }
     let bounds = row.log_bounds(first);

@@ -41,8 +41,8 @@ pub struct Page {
     /// superseded messages are omitted.
     pub messages: Vec<Stored>,
     /// The ranges of positions between `from` and `next` that are no longer stored, ascending and
-    /// half-open. Superseded messages are not listed, as far as they can be distinguished from
-    /// those deleted by a limit on age, size or count.
+    /// half-open. Superseded messages are not listed, unless they cannot be told apart from
+    /// messages deleted by an age, size or count limit.
     pub missing: Vec<(u64, u64)>,
     /// The position at which the page begins, resolved from the requested start.
     pub from: u64,
@@ -109,8 +109,9 @@ pub fn messages(
         }
         .into());
     }
-    // If only the latest message per key is retained, an absent message was superseded, unless
-    // another limit removed it or it belonged to a deleted queue.
+    // If only the latest message per key is retained, an absent message counts as superseded from
+    // `removed_to` on. Below that position, it may have been removed by another limit, or with an
+    // earlier queue of this name.
     let removed_to = row.passed_to.max(row.former_last + 1).max(trimmed_to);
     let is_log = row.log.is_some();
     let end = stable.max(from);

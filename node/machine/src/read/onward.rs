@@ -49,8 +49,9 @@ pub fn first_parcel(
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
 
-/// If the outgoing batch `number` passes on messages received from another partition: that
-/// partition, and the relay number under which they arrived.
+/// Finds where the messages of the outgoing batch `number` came from, if they were received from
+/// another partition. Returns that partition, and the relay number under which the messages
+/// arrived.
 pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
     let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
     Ok(stored
@@ -69,8 +70,8 @@ pub struct Onward {
     pub span: Span,
 }
 
-/// Finds which of the given batches, received from another partition's `outbox`, have messages that
-/// are still being passed on to further partitions. Runs in the receiving partition.
+/// Runs in the partition that received `parcels` from another partition's `outbox`. Finds which of
+/// those batches have messages that are still being passed on to further partitions.
 pub fn onward(
     store: &impl Read,
     outbox: &Relay,
@@ -122,8 +123,9 @@ fn legacy_relay_progress(
     let Some(span) = marker.as_ref().and_then(|marker| marker.onward) else {
         return Ok(None);
     };
-    // If the source partition is in this shard too, the range of relay numbers may include its own
-    // outgoing batches. Those are waiting for the result of this query, so ignore them.
+    // If the source partition is in this shard too, the range of relay numbers may include the
+    // source's own outgoing batches. Ignore those batches: they are waiting for the result of this
+    // query.
     for placed in outboxes(store, Some(&outbox.namespace))?
         .iter()
         .filter(|it| it.queue == outbox.queue)

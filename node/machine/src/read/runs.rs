@@ -65,8 +65,8 @@ pub struct RunDetails {
     /// In the state `Queued`: the id of the earlier run with the same key that this run waits for;
     /// may be empty.
     pub behind: String,
-    /// The journal entries with their numbers. Of those before the latest restart, only signals
-    /// that were unread at that time are included.
+    /// The journal entries with their numbers. Entries from before the latest restart are omitted,
+    /// except for signals that were unread at the restart.
     pub entries: Vec<(u64, Entry)>,
     /// The number of the journal entry at which the next page begins.
     pub next: u64,
@@ -253,8 +253,8 @@ fn read_entries(
     Ok((found, next))
 }
 
-/// The failure that caused a workflow run to be parked or retried. Older failures are ignored: they
-/// stay stored even after the run has made progress.
+/// The failure that caused a workflow run to be parked or retried. `None` if the run has made
+/// progress since, even though its old failures stay stored.
 fn current_failure(message: &Peeked) -> Option<&Failure> {
     let is_parked = message.state == State::Parked && !message.with_key;
     message

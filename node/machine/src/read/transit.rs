@@ -102,9 +102,9 @@ pub fn has_outbox(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> 
     Ok(store.get(outbox)?.is_some() && !is_moving_between_shards(store, outbox)?)
 }
 
-/// Whether a shard split is moving this outbox to another partition, so that it must not be
-/// relayed. Only some of its batches may be here, and if the later ones were relayed, their target
-/// would take the earlier ones for duplicates.
+/// Whether this outbox (of batches for another partition) is moving to another shard in a split. If
+/// so, it must not be relayed, because this shard may have only some of its batches. If later
+/// batches were relayed first, the target would take the earlier ones for duplicates.
 fn is_moving_between_shards(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
     Ok(Role::read(store)?.ignores(key::namespace_of_transit(outbox)?))
 }

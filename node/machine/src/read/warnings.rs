@@ -143,8 +143,8 @@ fn topology_warnings(
     }
     let Options { options, owner, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
     if let Some(DeadLetter { exchange, routing_key }) = options.dead_letter
-        // With neither an exchange name nor a routing key, each dead letter goes to the queue that
-        // its own routing key names, so there is no single target to check.
+        // Skip the check if there is neither an exchange name nor a routing key. Each dead letter
+        // then goes to the queue that its own routing key names, so there is no single target.
         && let Some(to) = Some(exchange.clone()).filter(|name| !name.is_empty()).or(routing_key)
         && !Owners::of_topology(versions::active(store)?).may_forward(store, owner.as_ref(), queue, &to)?
     {

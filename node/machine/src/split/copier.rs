@@ -73,7 +73,7 @@ impl Copier {
     }
 
     /// Records the keys that applied entries have written or deleted, so that their rows are sent
-    /// again. Call it for all entries in the store before building the next import from that store.
+    /// again. Before calling `next_import`, call this for every entry that the store has applied.
     pub fn note_changes(&mut self, keys: impl IntoIterator<Item = Bytes>) {
         for key in keys {
             let is_scanned = self.cursor.as_ref().is_none_or(|at| key[..] < at[..]);
@@ -113,8 +113,8 @@ impl Copier {
     fn add_changed(&mut self, store: &impl Read, rows: &mut Rows) -> Result<(), StoreError> {
         while let Some(key) = self.changed.first().cloned() {
             let mut value = store.get(&key)?;
-            // Check again which namespace owns the row: some keys are only a number, which another
-            // namespace may have reused since.
+            // Check again which namespace owns the row. Some keys consist only of a number, and
+            // another namespace may have reused that number since.
             if let Some(found) = &value
                 && !owner_of(store, &key, found.clone())?.goes_with(&self.namespaces)
             {

@@ -37,8 +37,8 @@ pub(crate) struct Departure {
     /// The key at which deletion of the moved namespaces' rows continues; empty before it begins.
     #[prost(bytes = "bytes", tag = "4")]
     pub cursor: Bytes,
-    /// Whether only the rows of producers and jobs are left. They are deleted last, because other
-    /// rows find their namespace through them.
+    /// Whether only the rows of producers and jobs are left. Those rows are deleted last, because
+    /// they are needed to find the namespace of other rows.
     #[prost(bool, tag = "5")]
     pub is_last_pass: bool,
 }
@@ -110,8 +110,8 @@ pub fn is_importing(store: &impl Read) -> Result<bool, StoreError> {
     Ok(store.get(&key::importing())?.is_some())
 }
 
-/// Whether a namespace has left the shard in a split whose rows are not swept yet. A namespace of
-/// that name may have been created since.
+/// Whether a split has moved this namespace out of the shard, and its rows are not deleted yet. A
+/// namespace of the same name may have been created since.
 ///
 /// # Errors
 /// The store failed.
@@ -139,9 +139,9 @@ pub fn outcome(store: &impl Read) -> Result<SplitOutcome, StoreError> {
     Ok(row::get(store, &key::split_outcome())?.unwrap_or_default())
 }
 
-/// Whether a command concerns a namespace that a split has moved out or is moving in. Commands that
-/// name a namespace detect that in their own lookup, but those of sessions and relays carry only an
-/// id.
+/// Whether a command concerns a namespace that a split has moved out or is moving in. Session and
+/// relay commands need this check, because they carry only an id. Commands that name a namespace
+/// detect the move when they look it up.
 pub(crate) fn belongs_to_other_shard<S: Store>(
     tx: &Tx<'_, S>,
     op: &Op,

@@ -19,8 +19,8 @@ use crate::tables::{Key, Table, key};
 use crate::tx::Tx;
 use crate::{lookup, read};
 
-/// A split reads the whole table of pending background work when it hands over namespaces, so it is
-/// postponed while that table has more rows than this.
+/// A split's handover is postponed while the table of pending background work has more rows than
+/// this. The handover has to read that whole table.
 const GARBAGE_ROWS_MAX: u64 = 2048;
 /// The delay before the rows of moved namespaces are deleted, so that requests which were already
 /// admitted still learn of the move.

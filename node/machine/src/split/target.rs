@@ -52,8 +52,8 @@ pub(crate) fn import<S: Store>(tx: &mut Tx<'_, S>, command: Import) -> Done {
         .into_iter()
         .try_for_each(|it| store_row(tx, it))?;
     inherit_counters(tx, row::decode(&key::ids(), command.counters)?)?;
-    // Use the source shard's time. This shard's own clock could be ahead of it, and would then end
-    // leases early.
+    // Use the source shard's time. This shard's own clock could be ahead, and would then end leases
+    // early.
     if !planted(Bug::ImporterUsesOwnClock) {
         tx.now_ms = command.time_ms;
         tx.rows.put(&key::now(), row::of_u64(command.time_ms))?;
@@ -87,8 +87,8 @@ fn store_row<S: Store>(tx: &mut Tx<'_, S>, row: ImportedRow) -> Result<(), Store
     }
 }
 
-/// Takes over the source shard's id counters, because the imported rows and clients refer to ids
-/// issued from them.
+/// Takes over the source shard's id counters. Imported rows and clients still use ids that the
+/// source issued, so those ids must not be issued again.
 fn inherit_counters<S: Store>(tx: &mut Tx<'_, S>, source: Ids) -> Result<(), StoreError> {
     let own: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     let ids = Ids {

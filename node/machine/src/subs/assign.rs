@@ -104,8 +104,9 @@ impl Allowance {
     }
 }
 
-/// Leases a subscription's messages within the budget, and marks it for the next entry if some
-/// remain. `was_left` is set if an earlier entry marked it. The subscription may have been deleted.
+/// Leases a subscription's messages within the budget. If some remain, marks the subscription for
+/// the next Raft entry. `was_left` means that an earlier entry marked it. The subscription may have
+/// been deleted.
 fn assign<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -211,8 +212,8 @@ fn assign_round_robin<S: Store>(
     }
 }
 
-/// The consumers with credit left that have the highest priority among those, in the round-robin
-/// order of [`next_waiting`].
+/// Lists the highest-priority consumers among those with credit left, in the round-robin order of
+/// [`next_waiting`].
 pub(super) fn highest_priority_waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -268,8 +269,8 @@ fn assign_suspects<S: Store>(
     Ok(false)
 }
 
-/// The consumer that is reserved for suspected poison messages while there are any: the oldest one
-/// with credit. `None` if all of that consumer's credit is in use.
+/// While there are suspected poison messages, returns the consumer that is reserved for them: the
+/// oldest one with a nonzero credit. `None` if all of that consumer's credit is in use.
 fn reserved_for_suspects<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

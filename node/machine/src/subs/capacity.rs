@@ -18,8 +18,8 @@ use crate::work::Kind;
 use crate::{lookup, outbox, quotas};
 
 /// Refuses messages of these lengths if they exceed a limit of the namespace, the queue or a
-/// subscription, and dropping older messages would not help. `shared` is how many of their bytes
-/// are already stored.
+/// subscription, unless dropping older messages will make room. `shared` is how many of the
+/// messages' bytes are already stored.
 pub(crate) fn check_capacity<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -60,10 +60,10 @@ pub(crate) fn check_capacity<S: Store>(
     }
 }
 
-/// Whether this queue alone exceeds the byte quota by more than the reserve for the messages of
-/// fan-ins and events. Those are charged to partition 0 when they begin, so nothing else limits
-/// what they relay to this partition. Only this queue's size counts, so that other queues cannot
-/// block these messages.
+/// Whether this queue alone exceeds the byte quota by more than `JOINS_RESERVE_BYTES`. Nothing else
+/// limits the messages that fan-ins and events relay to this partition, because their quota is
+/// checked in partition 0 when they begin. Only this queue's size counts, so that other queues
+/// cannot block its messages.
 fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let namespace = tx.namespace(queue.namespace)?;
     let quota = namespace.quotas().bytes;
@@ -88,8 +88,8 @@ fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
 }
 
 /// Whether this is a single message, relayed from another partition, that alone exceeds the queue's
-/// byte limit. Its publisher can no longer be notified, and refusing it would block the messages
-/// relayed after it forever.
+/// byte limit. Such a message must not be refused forever: it would block all later relayed
+/// messages, and its publisher can no longer be notified.
 pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[u32]) -> bool {
     let limit = || {
         tx.loaded_queue(queue)
@@ -280,8 +280,8 @@ fn backlog_sizes<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<Siz
     ids.map(|id| Ok(Size::of(id, tx.sub(id)?, &row))).collect()
 }
 
-/// Drops the oldest messages until `messages` messages and `bytes` bytes are gone. Stops when the
-/// Raft entry's work budget is spent, but only after dropping as much as was published, so that the
+/// Drops the oldest messages until `messages` messages and `bytes` bytes are gone. Stops early if
+/// the Raft entry's work budget is spent. It always drops at least as much as was published, so the
 /// excess never grows.
 fn drop_oldest<S: Store>(
     tx: &mut Tx<'_, S>,

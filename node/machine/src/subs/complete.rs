@@ -104,8 +104,8 @@ pub(crate) fn remove_part<S: Store>(
 }
 
 /// Marks several ranges of messages as done. Unneeded chunks are deleted only after all ranges are
-/// processed: the ranges' rows are already removed, so a chunk that one of them still needs would
-/// look unneeded.
+/// processed. The ranges' rows are already removed, so a chunk would look unneeded while a later
+/// range still has to read it.
 pub(crate) fn complete_all<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -154,7 +154,7 @@ pub(crate) fn record_completion<S: Store>(
     let row = tx.sub(sub)?;
     row.bytes_done += bytes;
     match why {
-        // These outcomes need no counter or trace event here: the caller records any.
+        // Record no counter or trace event for these outcomes. The caller does that where needed.
         Why::Skipped | Why::Acknowledged | Why::Cancelled => return Ok(()),
         Why::Expired => row.counts.expired += run.count,
         Why::Discarded => row.counts.discarded += run.count,

@@ -80,8 +80,8 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(true)
 }
 
-/// Whether a deleted subscription still has consumers. That can be so even after [`resume`] has
-/// finished, if an unused queue expires later in the same tick.
+/// Whether a deleted subscription still has consumers. This can be true even after [`resume`] has
+/// finished, because an unused queue may expire later in the same tick.
 pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     let all = key::all_consumer_teardowns();
     Ok(tx.rows.uncharged_store().first(&all, &all.end())?.is_some())

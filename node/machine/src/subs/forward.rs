@@ -150,9 +150,9 @@ pub(crate) fn schedule_copies<S: Store>(
     Ok(())
 }
 
-/// Whether a message that a consumer asks to park is removed instead, because the queue has a
-/// dead-letter exchange or the consumer discards such messages. A policy in the queue's labels
-/// overrides the consumer's, which may be out of date.
+/// Whether a message that a consumer asks to park is removed instead. That happens if the queue has
+/// a dead-letter exchange, or if the consumer discards such messages. A policy in the queue's
+/// labels overrides the consumer's setting, which may be out of date.
 pub(crate) fn removes_parked<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -214,8 +214,8 @@ pub(crate) fn finish<S: Store>(
     advance(tx, id)
 }
 
-/// Makes the next eligible message of a key deliverable. If another of its messages was deliverable
-/// and no longer should be, queues that one again.
+/// Makes the next eligible message of a key deliverable. If a different message of the key was
+/// deliverable and no longer should be, that message is queued again.
 pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     let offered = lane.offered;
@@ -276,8 +276,9 @@ fn withdraw_offer<S: Store>(
     )
 }
 
-/// Updates a key's ordering state, which may be stale: if its deliverable message has been leased
-/// since, according to `state`, lists it among the key's leases. Returns whether it did.
+/// Brings a key's ordering state (lane) up to date. `state` is the state of the message that the
+/// lane offers for delivery. If that message has been leased since, it moves to the lane's leases,
+/// and the result is true.
 pub(crate) fn move_offer_to_leases(lane: &mut row::Lane, state: State) -> bool {
     let State::Leased { consumer, .. } = state else {
         return false;

@@ -11,9 +11,9 @@ use crate::store::{Store, StoreError};
 use crate::tables::{EventKind, LaneId, SubId};
 use crate::tx::Tx;
 
-/// Collects what happened to returned messages. Records the lowest requeued position in each
-/// ordering scope, because later leases there must be revoked, and the messages that were not
-/// requeued.
+/// Collects what happened to messages that consumers returned. It lists the messages that were not
+/// requeued. It also records the lowest requeued position in each ordering scope, because the
+/// leases after that position must be revoked.
 #[derive(Debug, Default)]
 pub(crate) struct Behind {
     /// The lowest requeued position for each key hash. The hash 0 stands for the whole

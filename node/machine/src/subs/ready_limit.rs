@@ -223,7 +223,7 @@ pub(crate) fn mark_over_limit<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreE
 }
 
 /// Whether the single active consumer is about to be replaced: it has given up its credit while a
-/// standby waits. The standby will take the messages that it has requeued.
+/// standby consumer waits. The standby will take the messages that the active consumer requeued.
 fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let sub = *tx.sub(id)?;
     let all = key::of_sub(
@@ -312,8 +312,8 @@ fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u
     })
 }
 
-/// The range of ready messages that would be delivered next. It may consist of never-delivered
-/// messages from the cursor on, which have no stored row.
+/// The range of ready messages that would be delivered next. The range may have no stored row, if
+/// it consists of never-delivered messages from the cursor on.
 fn next_ready_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreError> {
     let sub = *tx.sub(id)?;
     let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);

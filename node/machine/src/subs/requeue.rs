@@ -66,8 +66,8 @@ pub(crate) fn fail<S: Store>(
             behind,
         );
     }
-    // Record the reason only if it can be seen later. For a discarded message, it is visible only
-    // in a forwarded copy, a status or a workflow step's outcome.
+    // Record the failure reason only if someone can read it later. The reason of a discarded
+    // message is visible only in a forwarded copy, a status or a workflow step's outcome.
     if failed.again == RetryTime::Expired
         && (settings.on_exhausted() != OnExhausted::Discard || is_reported)
     {
@@ -76,9 +76,9 @@ pub(crate) fn fail<S: Store>(
     apply_exhausted_policy(tx, sub, part, behind)
 }
 
-/// Requeues the messages of a consumer that died or was cut off, without counting an attempt. A
-/// message whose consumers keep dying is soon delivered in isolation, and is treated as out of
-/// attempts if they still die.
+/// Requeues the messages of a consumer that died or was cut off, without counting an attempt. After
+/// repeated consumer deaths, a message is delivered in isolation. If its consumers still die, the
+/// message is treated as out of attempts.
 pub(crate) fn handle_death<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -17,9 +17,9 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Each chunk counts its messages that are the latest of their key. After a large publish, or when
-/// the work budget is spent, at most this many superseded messages are subtracted at once. Each may
-/// be in a different chunk, so ticks handle the rest.
+/// The maximum superseded messages to subtract at once from their chunks' counts of latest-per-key
+/// messages. Each subtraction may touch a different chunk. The limit applies after a large publish
+/// or when the work budget is spent, and ticks handle the rest.
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 
@@ -138,9 +138,9 @@ pub(crate) fn decode_positions(list: &[u8]) -> impl Iterator<Item = u64> {
     list.as_chunks().0.iter().copied().map(u64::from_be_bytes)
 }
 
-/// Does work that [`index_latest`] deferred: subtracts superseded messages from each chunk's count
-/// of messages that are the latest of their key. Returns the positions of those that are still
-/// stored.
+/// Does work that [`index_latest`] deferred. Each chunk counts its messages that are the latest of
+/// their key, and this subtracts the superseded messages in `list` from those counts. Returns the
+/// positions of the superseded messages that are still stored.
 pub(crate) fn uncount_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -246,8 +246,8 @@ impl Run {
     }
 }
 
-/// Checks that a range of messages listed in a consumer's index of leases is really leased to it.
-/// Otherwise a loop that drains the index would never end.
+/// Checks that a range of messages in a consumer's index of leases is really leased to that
+/// consumer. A wrong index row would make a loop that drains the index run forever.
 pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), StoreError> {
     match run.lease(sub) {
         Some((holder, _)) if holder == consumer => Ok(()),
@@ -304,9 +304,9 @@ pub(crate) fn at_or_after(
     }
 }
 
-/// The next range of ready messages: the lowest position with the highest priority. Order `total`
-/// has no priorities: there it is the first unleased range from the position `from` on, and may be
-/// retrying or blocked.
+/// The next range of ready messages: the lowest position among those with the highest priority. In
+/// order `total`, this is instead the first unleased range at or after the position `from`. That
+/// range may be retrying or blocked.
 pub(crate) fn first_ready(
     rows: &impl Read,
     sub: SubId,
@@ -412,8 +412,8 @@ pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
     Ok(())
 }
 
-/// Deletes a range of leases, and its index rows, left under the id that the subscription had
-/// before a seek or purge. The leases' timer may already be gone.
+/// Deletes a range of leases and its index rows from under the subscription's old id, after a seek
+/// or purge. The leases' timer may already be gone.
 pub(crate) fn erase_abandoned<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

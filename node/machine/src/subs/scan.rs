@@ -25,9 +25,9 @@ use crate::tx::Tx;
 use crate::versions::{BATCHED, OUTBOXES};
 use crate::work::Kind;
 
-/// The cost, in rows of the work budget, of creating the ordering state for a new message key. It
-/// is charged in advance, in addition to the lookup, because that state is written only at the end
-/// of the Raft entry.
+/// The cost, in rows of the work budget, of creating the ordering state for a new message key, not
+/// counting the lookup. The state is written only at the end of the Raft entry, so this cost is
+/// charged in advance.
 const LANE_ROWS: u64 = 3;
 
 /// What a subscription decides about a message when it first examines it.
@@ -60,8 +60,9 @@ pub(crate) fn scan_new_chunk<S: Store>(
             sub.unseen_from = chunk.first;
         }
         if sub.unseen_from != 0 {
-            // The subscription is still scanning older messages, and will reach these later. Count
-            // their bytes as done until then, so that they are not part of its backlog.
+            // The subscription is still scanning older messages, and will reach this chunk later.
+            // Until then, count the chunk's bytes as done, so that they are not part of the
+            // backlog.
             sub.bytes_done += chunk.bytes(chunk.first, chunk.end());
         } else if needs_scan(sub, chunk, true) {
             scan_within_budget(tx, id, chunk, body)?;
@@ -94,8 +95,8 @@ fn scan_within_budget<S: Store>(
     Ok(())
 }
 
-/// Whether the subscription must examine the chunk's messages individually. Those of a new chunk
-/// cannot have expired yet.
+/// Whether the subscription must examine the chunk's messages individually. Expiry times are
+/// ignored for a `new` chunk, whose messages cannot have expired yet.
 fn needs_scan(sub: &Sub, chunk: &Chunk, new: bool) -> bool {
     let of_order = match sub.settings.order() {
         Order::None | Order::Unspecified => PRIORITISED,
@@ -131,8 +132,8 @@ fn scan_range<S: Store>(
     }
     let classify = |position| -> Result<Classification, StoreError> {
         if let Some(filter) = &filter {
-            // Filters do not look at a message's body, so do not load a body that is stored
-            // separately for several queues.
+            // Filters do not look at message bodies. If the body is shared with other queues and
+            // stored separately, it need not be loaded.
             let encoded = if chunk.is_linked(body.stored()) {
                 body.stored().clone()
             } else {
@@ -159,8 +160,8 @@ fn scan_range<S: Store>(
             _ => Classification::Ready(priority),
         })
     };
-    // Store the state of all unfinished messages before marking any other as done; otherwise their
-    // chunk would look unneeded and be deleted.
+    // Store the state of all unfinished messages before marking any message as done. Otherwise the
+    // chunk would look unneeded, and be deleted.
     let mut gone = Vec::new();
     let mut next: Option<Run> = None;
     for position in from..to {
@@ -265,8 +266,8 @@ pub(crate) fn make_ready<S: Store>(
 }
 
 /// Continues scanning for the subscriptions that have unscanned messages, within the work budget.
-/// At least one scan advances. The subscriptions take turns, because one with a long backlog would
-/// otherwise stall deliveries for all after it.
+/// At least one scan advances. The subscriptions are served round-robin, so that one long backlog
+/// does not stall deliveries in the others.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_pending_scans();
     let turn = key::next_sub_to_scan();

@@ -77,8 +77,8 @@ fn release_leases<S: Store>(
     died: bool,
 ) -> Result<Option<u64>, StoreError> {
     tx.touch(sub);
-    // In order `total`, later messages must not be delivered first, so all leases are released at
-    // once. That is why credit is capped in this order.
+    // In order `total`, release all leases at once, so that later messages are not delivered first.
+    // Credit is capped in order `total` to bound this work.
     let whole = tx.sub(sub)?.has_total_order();
     let held = key::held_by(sub, consumer);
     let mut begun = false;

@@ -8,7 +8,7 @@ use crate::tx::Tx;
 
 /// Skips the positions that may have been issued before a data loss, in the queue and its
 /// subscriptions. Call before storing a message. A subscription that is still scanning older
-/// messages skips them when it gets there.
+/// messages skips those positions when its scan reaches them.
 pub(crate) fn skip_lost<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let from = tx.queue(queue)?.next_position;
     let to = tx.next_position(queue)?;

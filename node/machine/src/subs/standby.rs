@@ -17,8 +17,8 @@ pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), Store
         },
     );
     let mut from = all.clone();
-    // Also put the second-oldest consumer on standby: it was the active one if an older, passive
-    // consumer has just changed its role.
+    // Activate the oldest consumer, and put the second-oldest on standby. The second-oldest was
+    // active until now if the oldest has just stopped being passive.
     for standby in [false, true].into_iter().take(if sub.single_active {
         sub.active() as usize
     } else {

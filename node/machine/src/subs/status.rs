@@ -56,8 +56,8 @@ pub(crate) fn set_retention<S: Store>(
     Ok(())
 }
 
-/// Deletes the stored statuses of finished messages whose id a new message has reused, so that they
-/// are not mistaken for the new message's.
+/// A new message has reused this id, so this deletes the stored statuses of finished messages with
+/// the same id. They would otherwise be mistaken for the new message's status.
 pub(crate) fn supersede<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -163,8 +163,8 @@ pub(crate) fn set_result<S: Store>(
     )?)
 }
 
-/// Records that the delayed message for an event's timeout was replaced by a message relayed to
-/// another partition. Stores the relay number in the delayed message's status, if that is kept.
+/// Records that an event's timer (a delayed message) was replaced by a message relayed to another
+/// partition. Stores the relay number in the timer's status, if the subscription keeps one.
 pub(crate) fn set_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -20,8 +20,8 @@ use crate::versions::JOINS;
 /// key.
 const LOOKUP_MESSAGES: u64 = 128;
 
-/// Enforces retention after a publish, whose messages superseded those at the given positions. The
-/// age limit is left to ticks.
+/// Enforces retention after a publish. `superseded` lists the positions of the older messages that
+/// the publish has replaced. The age limit is left to ticks.
 pub(crate) fn after_publish<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -43,9 +43,9 @@ pub(crate) fn after_publish<S: Store>(
     Ok(())
 }
 
-/// Drops messages that a newer one of their key has superseded, unless the retention setting
-/// `until_done` is set. Deletes the chunks that have only such messages. Returns the position at
-/// which the work budget ran out, if it did.
+/// Drops messages that a newer message with the same key has superseded, unless the retention
+/// setting `until_done` is set. Deletes the chunks that have only superseded messages. If the work
+/// budget runs out, returns the position at which to continue.
 fn evict_superseded<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -99,9 +99,9 @@ fn schedule_sweep<S: Store>(
     }
 }
 
-/// Evicts a chunk all of whose messages are superseded by newer ones of their keys. With the
-/// retention setting `until_done`, it stays until every subscription has finished it. Returns the
-/// position at which the work budget ran out, if it did.
+/// Evicts a chunk in which every message is superseded by a newer one with the same key. With the
+/// retention setting `until_done`, the chunk stays until every subscription has finished it. If the
+/// work budget runs out, returns the position at which to continue.
 fn evict_superseded_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -368,7 +368,7 @@ fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Sto
         .transpose()?
         .flatten();
     // Recheck periodically if the chunk's event time is far in the future. The chunk may be deleted
-    // for another reason, and its timer must not delay the next chunk's expiry.
+    // earlier for another reason, and a distant timer would then delay the next chunk's expiry.
     let recheck_ms = tx.now_ms.saturating_add(RETAIN_RECHECK_MS);
     let row = tx.queue(queue)?;
     let new = oldest.map_or(0, |chunk| {
@@ -401,7 +401,8 @@ fn evict_chunk<S: Store>(
     } else if !chunks::is_deletable(tx, queue, chunk)? {
         return Ok(());
     }
-    // Delete the chunk even if a subscription has not scanned it yet: that scan will skip the gap.
+    // Delete the chunk even if a subscription has not scanned it yet. That subscription's scan will
+    // skip the missing positions.
     chunks::delete_once_indexed(tx, queue, chunk)
 }
 

@@ -107,8 +107,8 @@ pub(super) fn unthrottle_all<S: Store>(
     Ok(tx.sub(id)?.is_rethrottling)
 }
 
-/// The first range of ready messages that is not known to be over a rate or concurrency limit. It
-/// may consist of never-delivered messages from the cursor on, which have no stored row.
+/// The first range of ready messages that is not known to be over a rate or concurrency limit. The
+/// range may have no stored row, if it consists of never-delivered messages from the cursor on.
 pub(crate) fn next_ready_run(
     rows: &impl Read,
     id: SubId,
@@ -144,8 +144,8 @@ fn load_run(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> 
         .ok_or_else(|| StoreError(format!("missing record for the ready messages at {first}")))
 }
 
-/// Removes and returns the messages below the position `end` from a range of ready messages that
-/// [`next_ready_run`] returned.
+/// Removes and returns the messages of `run` below the position `end`. `run` is a range of ready
+/// messages from [`next_ready_run`].
 fn take_from_ready_run<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

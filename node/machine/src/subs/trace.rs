@@ -24,7 +24,7 @@ fn is_enabled<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stor
         .is_some_and(|queue| queue.settings.trace_bytes > 0))
 }
 
-/// Records a trace event for the range of messages `run`, which must still have its state from
+/// Records a trace event for the range of messages `run`. Pass `run` in the state that it had
 /// before the event.
 pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,

@@ -26,8 +26,8 @@ const HEAD_BYTES: usize = 1 + 8 + 16 + 8;
 const END_BYTES: usize = 4;
 const TIME_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
-/// Messages below this size are copied for callers that keep them, because a slice would pin the
-/// whole Raft entry of up to 17 MiB.
+/// Messages below this size are copied for callers that keep them. A slice would keep the whole
+/// Raft entry in memory, which can be 17 MiB.
 const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 
 /// Flag: all messages expire at the same time, which is stored once.
@@ -120,8 +120,8 @@ fn saved_before_offset(flags: u8) -> usize {
 }
 
 impl Chunk {
-    /// Encodes a chunk's metadata row for messages with these lengths, whose sum must be the plain
-    /// size of `body` and fit in 32 bits. `bytes_before` is the encoded size of all earlier
+    /// Encodes a chunk's metadata row. The sum of the message `lengths` must equal the uncompressed
+    /// size of `body`, and fit in 32 bits. `bytes_before` is the encoded size of all earlier
     /// messages of the queue.
     pub(crate) fn encode(
         published_at_ms: u64,
@@ -211,8 +211,8 @@ impl Chunk {
         (u32::from(self.row[0]) | same) & attributes != 0
     }
 
-    /// Whether the chunk has a single message whose body is shared with other queues, and so is
-    /// omitted from the body row.
+    /// Whether the chunk has a single message whose body is shared with other queues. The chunk's
+    /// own body row then omits that body.
     pub(crate) fn is_linked(&self, body: &[u8]) -> bool {
         self.count == 1 && self.compressed_bytes().is_none() && body.len() < self.offset(self.end())
     }
@@ -408,8 +408,8 @@ impl Chunk {
         body.plain(self.offset(from)..self.offset(to))
     }
 
-    /// Returns a message that does not pin much other memory, so that the caller can keep it, for
-    /// example in a client's send queue.
+    /// Returns a message that the caller can keep, for example in a client's send queue. The result
+    /// does not keep a much larger buffer in memory.
     pub(crate) fn detached_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         Ok(copy_if_short(
             body,
@@ -469,7 +469,8 @@ pub(crate) fn at(
         return Ok(None);
     };
     let chunk = Chunk::decode(&key, row.clone())?;
-    // Cache the lookup for all of this chunk's positions, since no other chunk begins within it.
+    // Cache the chunk for lookups of any of its positions. That is valid because no other chunk
+    // begins within its range.
     rows.remember(&key, &row, &key::chunk(id, chunk.end()));
     Ok((chunk.end() > position).then_some(chunk))
 }

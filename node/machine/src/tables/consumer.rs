@@ -15,8 +15,8 @@ pub(crate) struct Consumer {
     pub namespace: u32,
     #[prost(uint64, tag = "2")]
     pub queue: u64,
-    /// The subscription id under which the consumer holds its leases. After a seek or purge gives
-    /// the subscription a new id, this is the old id until the consumer is migrated.
+    /// The subscription id under which the consumer holds its leases. A seek or purge gives the
+    /// subscription a new id, but this field keeps the old one until the consumer is migrated.
     #[prost(uint32, tag = "3")]
     pub sub: u32,
     #[prost(bytes = "bytes", tag = "4")]

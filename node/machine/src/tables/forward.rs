@@ -38,8 +38,8 @@ pub(crate) struct Unsent {
     /// The length of each message, in bytes.
     #[prost(uint32, repeated, tag = "6")]
     pub lengths: Vec<u32>,
-    /// The first position of the chunk that stored the original messages. It locates the body row,
-    /// even if the chunk row itself is already deleted.
+    /// The first position of the chunk that stored the original messages. This position is the key
+    /// of the body row, which may outlive the chunk row.
     #[prost(uint64, tag = "7")]
     pub chunk: u64,
     /// The offset of the first message in the body row.
@@ -69,12 +69,12 @@ pub(crate) struct Unsent {
     /// If set, the dead letters go to this exchange instead of a queue.
     #[prost(message, optional, tag = "17")]
     pub dead_letter: Option<crate::command::DeadLetter>,
-    /// For a fan-out: the name of a queue that refused these messages at the first attempt, and is
-    /// now their only target.
+    /// For a fan-out: the name of a queue that refused these messages at the first attempt. If set,
+    /// that queue is the only target of this row.
     #[prost(string, tag = "18")]
     pub only: String,
-    /// How many times the source queue had been purged when these copies began to wait. A different
-    /// count reveals a later purge.
+    /// How many times the source queue had been purged when these copies began to wait. If the
+    /// queue's count differs now, it has been purged since.
     #[prost(uint64, tag = "19")]
     pub purges: u64,
     /// The id of the shared body that holds the messages, if an exchange has already routed them;
@@ -95,9 +95,10 @@ pub(crate) struct Unsent {
     pub stopped: bool,
 }
 
-/// A routing class: a group of dead letters or forwarded copies that are blocked because of their
-/// own content. Each class waits in its own outbox, so that it does not hold up the others. The
-/// default class is for copies that a queue rejects as unsuitable.
+/// A routing class: a group of dead letters or forwarded copies that are blocked by their own
+/// content, such as their routing keys. Each class waits in its own outbox, so that it does not
+/// hold up other classes. `Class::default()` holds the copies that their target queue rejects as
+/// unsuitable.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Class {
     /// The hash of a dead letter's routing keys and of the headers that bindings match on.
@@ -135,7 +136,8 @@ impl Unsent {
         }
     }
 
-    /// Whether these messages come straight from a client's publish, and so have no source queue.
+    /// Whether these messages come straight from a client's publish. If so, they have no source
+    /// queue.
     pub(crate) fn is_published(&self) -> bool {
         self.staged != 0 && self.dead_letter.is_none()
     }
@@ -204,8 +206,7 @@ impl Unsent {
         }
     }
 
-    /// The position in the source queue of the message that the pending copy at index `number`
-    /// copies.
+    /// The source queue position of the original message for the pending copy at index `number`.
     pub(crate) fn position(&self, number: usize) -> u64 {
         self.first_position + if self.staged == 0 { number as u64 } else { 0 }
     }

@@ -83,8 +83,8 @@ pub(crate) struct Journal {
     /// had.
     #[prost(uint64, tag = "6")]
     pub records: u64,
-    /// The number of journal entries that replay needs: those from `first` on, and the signals that
-    /// were unread when the run last restarted.
+    /// The number of journal entries that replay needs. These are the entries from `first` on, plus
+    /// the signals that were unread when the run last restarted.
     #[prost(uint64, tag = "7")]
     pub entries: u64,
     /// The total size of the journal entries that replay needs.
@@ -154,6 +154,6 @@ pub(crate) struct SignalId {
     pub expires_ms: u64,
 }
 
-/// Identifies the workflow run and step that wait for a message's outcome. Also holds the worker's
-/// result or failure once that is known. See [`super::Table::ReturnAddress`].
+/// Identifies the workflow run and step that wait for a message's outcome. Once the worker has
+/// reported a result or failure, that is stored here too. See [`super::Table::ReturnAddress`].
 pub(crate) type ReturnAddress = StepOutcome;

@@ -81,8 +81,8 @@ impl Deref for Key {
     }
 }
 
-// These builder methods take the key by value. They are inlined because a real call would copy the
-// whole buffer.
+// These builder methods take the key by value. They are always inlined, because passing the key to
+// a function would copy its whole buffer.
 impl Key {
     #[inline(always)]
     fn table(table: Table) -> Self {
@@ -496,8 +496,8 @@ pub(crate) fn all_ended_sessions() -> Key {
 }
 
 /// The key of the marker for a subscription whose deliveries did not fit in an entry's work budget.
-/// Set `reached` if it has already been served once, so that it sorts after subscriptions that have
-/// not.
+/// Set `reached` if the subscription has already been served once. Its marker then sorts after
+/// those of subscriptions that are still waiting.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }

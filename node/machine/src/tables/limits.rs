@@ -22,8 +22,9 @@ pub(crate) struct Tenant {
     pub leased: u64,
     #[prost(uint64, tag = "2")]
     pub throttled: u64,
-    /// Locates the tenant's next throttled messages once it is within its limits again: the key
-    /// suffix of its row in [`super::Table::Unthrottled`]. Empty if it has no such row.
+    /// The key suffix of the tenant's row in [`super::Table::Unthrottled`], or empty if it has
+    /// none. That row points to the tenant's next throttled messages once the tenant is within its
+    /// limits again.
     #[prost(bytes = "bytes", tag = "3")]
     pub next: Bytes,
 }
@@ -33,8 +34,8 @@ pub(crate) struct Tenant {
 pub(crate) struct Bucket {
     #[prost(uint64, tag = "1")]
     pub full_at_ns: u64,
-    /// Whether the bucket is out of tokens. Only the bucket's timer clears this flag, so that
-    /// deliveries do not depend on which Raft entry reads the bucket first.
+    /// Whether the bucket is out of tokens. Only the bucket's timer clears this flag. Otherwise
+    /// deliveries would depend on which Raft entry happens to read the bucket first.
     #[prost(bool, tag = "2")]
     pub is_empty: bool,
     /// When the bucket's timer in [`super::Table::Deadline`] fires.

@@ -48,7 +48,9 @@ impl Queue {
             };
         }
         let mut first = first.max(self.log.map_or(0, |log| log.start.max(self.passed_to)));
-        // A consumer that waits before a gap has missed nothing, so its offset must stay in range.
+        // If the log starts right after offsets that were skipped in a data loss, extend its start
+        // back over that gap. A consumer that waits before the gap has missed nothing, so its
+        // offset must stay in range.
         for gap in self.gaps().rev() {
             if (gap.start..=gap.end).contains(&first) {
                 first = gap.start;
@@ -132,8 +134,9 @@ pub(crate) struct LogSize {
     pub segment_ms: u64,
     #[prost(uint64, tag = "5")]
     pub segment_bytes: u64,
-    /// The size of the messages that compaction has marked as deleted in the chunks that these
-    /// counters cover. These bytes are freed when the chunks are rewritten.
+    /// The size of the messages that compaction has marked as deleted but not yet freed. Only
+    /// chunks that `LogSize` measures are counted. The bytes are freed when those chunks are
+    /// rewritten.
     #[prost(uint64, tag = "6")]
     pub replaced_bytes: u64,
 }
@@ -144,7 +147,8 @@ pub(crate) struct LogChunk {
     /// An upper bound on the event times of the chunk's messages.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
-    /// The highest event time (`time_ms`) of this and all earlier chunks, so it never decreases.
+    /// The highest event time (`time_ms`) of this and all earlier chunks. It never decreases from
+    /// one chunk to the next.
     #[prost(uint64, tag = "2")]
     pub latest_ms: u64,
     /// The first position of the transaction that the chunk belongs to; 0 if it belongs to none.

@@ -293,10 +293,10 @@ pub enum Table {
     /// The extra state of log queues, and the producers of `Append` in any queue. Key: namespace,
     /// queue, kind (1 byte), and more as `key::LogRow` describes.
     Log = 67,
-    /// Deduplicates messages that another partition relays to partition 0 because it lacks their
+    /// Deduplicates messages that a partition relays to partition 0 because it does not store their
     /// queue. Key: namespace, source partition (u32), hash of the queue's name (u128). Value: the
-    /// next expected relay number (u64). A key without a hash holds the source's `Relay::floor`,
-    /// which supersedes all of that source's rows whose value is at or below it.
+    /// next expected relay number (u64). A key without a hash holds the source's `Relay::floor`.
+    /// Rows of that source with a value at or below the floor are obsolete.
     Passed = 68,
     /// Links each batch received from another partition to the batches that pass its messages on.
     /// Key: namespace, source partition (u32), relay number there (u64), relay number here (u64).

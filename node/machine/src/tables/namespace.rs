@@ -42,8 +42,8 @@ pub(crate) struct Namespace {
     /// swept.
     #[prost(uint64, tag = "12")]
     pub bytes: u64,
-    /// The revision of the quotas. It is 0, which means 1, in the namespace `default` until its
-    /// quotas first change. A deleted namespace has no revision.
+    /// The revision of the quotas. The namespace `default` stores 0 until its quotas first change,
+    /// and reports that as revision 1. A deleted namespace has no revision.
     #[prost(uint64, tag = "13")]
     pub revision: u64,
     #[prost(message, optional, tag = "14")]
@@ -92,9 +92,8 @@ pub(crate) struct Namespace {
     /// Whether all of the namespace's partitioned queues date from version 7 or later.
     #[prost(bool, tag = "27")]
     pub is_partitioned_since_joins: bool,
-    /// Set if only Kafka topics without subscriptions have determined `key_partitions`, so that
-    /// another queue may still tie the partition-local KV keys to its own partition count. Since
-    /// version 7.
+    /// Set if only Kafka topics without subscriptions have determined `key_partitions`. Another
+    /// queue may then still change `key_partitions` to its own partition count. Since version 7.
     #[prost(bool, tag = "28")]
     pub has_unclaimed_keys: bool,
     /// The bytes charged to the quota for the state of Kafka-style producers. Since version 7.

@@ -28,8 +28,8 @@ pub(crate) struct Outbox {
     /// When the outbox's retry timer in [`super::Table::Deadline`] fires.
     #[prost(uint64, tag = "7")]
     pub due_ms: u64,
-    /// Copies in pending rows below this number have already waited for a missing exchange or
-    /// route, and so are never dropped as unroutable.
+    /// Copies in pending rows below this sequence number have already waited for a missing exchange
+    /// or route. Such copies are never dropped as unroutable.
     #[prost(uint64, tag = "8")]
     pub waited_below: u64,
 }
@@ -42,8 +42,8 @@ pub(crate) struct Pin {
     /// it, and from other shared rows.
     #[prost(uint64, tag = "1")]
     pub rows: u64,
-    /// The body's length, if it has no chunk. Such a body is deleted when its last reference is
-    /// removed.
+    /// The body's length, set only if no chunk owns the body. Such a body is deleted when its last
+    /// reference is removed.
     #[prost(uint64, optional, tag = "2")]
     pub orphan_bytes: Option<u64>,
     /// For a shared body: its xxh3-64 hash. The state's digest covers the body through this hash.

@@ -124,8 +124,8 @@ pub(crate) struct Scanned {
 }
 
 /// Advances a scan for the rows of `namespaces` by one step from the key `from`, with at most one
-/// search of the store. Skips other namespaces' rows without reading them if their keys start with
-/// the namespace. Returns `None` after the last table.
+/// search of the store. In tables whose keys start with a namespace id, the rows of other
+/// namespaces are skipped unread. Returns `None` after the last table.
 pub(crate) fn scan(
     store: &dyn Read,
     namespaces: &BTreeSet<u32>,

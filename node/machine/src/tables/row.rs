@@ -66,11 +66,12 @@ pub(crate) struct Ids {
 /// lease token. See [`super::Table::Tombstone`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Tombstone {
-    /// The position at which a new queue of this name starts, above all that the name has used.
+    /// The position at which a new queue of this name starts. It is above every position that
+    /// earlier queues of this name used.
     #[prost(uint64, tag = "1")]
     pub next_position: u64,
-    /// The lease token at which a new queue of this name starts, above all that any of the name's
-    /// subscriptions has issued.
+    /// The lease token at which a new queue of this name starts. It is above every token that
+    /// earlier queues of this name issued, in any subscription.
     #[prost(uint64, tag = "2")]
     pub next_token: u64,
     /// The sequence number of this tombstone's row in [`super::Table::TombstoneOrder`].
@@ -121,8 +122,8 @@ pub(crate) struct Queue {
     #[prost(uint64, tag = "7")]
     pub revision: u64,
     /// The first position that may be within the retention limits on age, size and count. Earlier
-    /// chunks are stored only while they are still needed. This position never decreases unless the
-    /// limits change.
+    /// chunks stay stored only while a subscription needs them. This position never decreases
+    /// unless the limits change.
     #[prost(uint64, tag = "8")]
     pub kept_from: u64,
     /// The time of the queue's retention timer in [`super::Table::Deadline`]; 0 if it has none. The
@@ -203,13 +204,13 @@ pub(crate) struct Queue {
     /// The bytes that compression saved out of `bytes_published`.
     #[prost(uint64, tag = "31")]
     pub bytes_saved: u64,
-    /// How many times the queue was purged since version 7. A message that waits for an event
-    /// without a timeout is not in the queue yet, so it detects a purge by this count.
+    /// How many times the queue was purged since version 7. A wait for an event uses this count to
+    /// detect a purge, if the wait has no delayed message in the queue as its timer.
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
-    /// Whether the queue may be the replacement for one that vanished in a data loss, and whose
-    /// consumers are still running. Its offsets then count from position 1, so that they start
-    /// above those consumers' offsets.
+    /// Whether the queue may replace one that vanished in a data loss. Consumers of the lost queue
+    /// may still be running. The new queue's offsets therefore count from position 1, which makes
+    /// them start above those consumers' offsets.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
     /// The workflow state. Set only if the queue's messages are workflow runs.
@@ -344,8 +345,8 @@ pub(crate) struct Lane {
     #[prost(uint64, repeated, tag = "2")]
     pub leased: Vec<u64>,
     /// The position of the key's one message that is offered for delivery to any consumer, or 0 if
-    /// there is none. This field is not always updated when that message [is
-    /// leased](crate::subs::lanes).
+    /// there is none. That message may already [be leased](crate::subs::lanes), because leasing
+    /// does not always update this field.
     #[prost(uint64, tag = "3")]
     pub offered: u64,
     /// The number of the key's messages that are neither leased nor offered for delivery. Each has

@@ -27,8 +27,8 @@ pub(crate) struct Status {
     pub progress: Bytes,
     #[prost(bytes = "bytes", tag = "9")]
     pub result: Bytes,
-    /// If this was the delayed message that implements an event's timeout, and a message relayed to
-    /// another partition replaced it: that message's relay number. Since version 7.
+    /// Set if this message was an event's timer (a delayed message), and was replaced by a message
+    /// relayed to another partition. Holds the relay number of the replacement. Since version 7.
     #[prost(uint64, tag = "10")]
     pub relayed_as: u64,
 }

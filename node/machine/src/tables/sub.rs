@@ -119,9 +119,9 @@ pub(crate) struct Sub {
     /// ordinary ready ones again before anything is delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
-    /// The id under which the subscription's message statuses are stored; 0 if it keeps none. These
-    /// ids count down from `u32::MAX`, so that their rows can be swept like a subscription's but
-    /// never collide with a subscription id.
+    /// The id under which the subscription's message statuses are stored; 0 if it keeps none.
+    /// Status rows are swept in the same way as a subscription's rows. These ids count down from
+    /// `u32::MAX`, so they never collide with a subscription id.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
     /// Whether the subscription's messages are workflow runs.
@@ -131,13 +131,14 @@ pub(crate) struct Sub {
     /// [`super::Table::ReturnAddress`].
     #[prost(uint64, tag = "38")]
     pub return_addresses: u64,
-    /// Keeps the order by key after a running queue is partitioned: the other partitions deliver
-    /// nothing until partition 0 has finished its messages below this position. 0 once it has. See
-    /// [`crate::command::SubDefinition::cut`].
+    /// Keeps the order by key after a running queue is partitioned. The other partitions deliver
+    /// nothing until partition 0 has finished its messages below this position. 0 means that they
+    /// need not wait. See [`crate::command::SubDefinition::cut`].
     #[prost(uint64, tag = "39")]
     pub cut: u64,
-    /// In partition 0 of a newly partitioned queue: how far the check for unfinished older messages
-    /// has got. The other partitions wait for no message below this position.
+    /// In partition 0 of a newly partitioned queue: the position reached by the search for
+    /// unfinished messages from before the partitioning. The other partitions no longer wait for
+    /// messages below this position.
     #[prost(uint64, tag = "40")]
     pub cut_checked: u64,
     /// Whether the subscription delivers nothing here, because partition 0 still has messages from
@@ -168,10 +169,10 @@ pub struct Counts {
     /// Messages that were dropped by a queue limit or by retention.
     #[prost(uint64, tag = "5")]
     pub dropped: u64,
-    /// Copies that its forward rules published.
+    /// Copies that the subscription's forward rules published.
     #[prost(uint64, tag = "6")]
     pub forwarded: u64,
-    /// Copies that its forward rules could not publish.
+    /// Copies that the subscription's forward rules could not publish.
     #[prost(uint64, tag = "7")]
     pub not_forwarded: u64,
 }

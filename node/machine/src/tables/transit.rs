@@ -31,8 +31,8 @@ pub(crate) struct Partitioning {
     /// partition has received and applied.
     #[prost(uint64, tag = "7")]
     pub defined: u64,
-    /// In partition 0: the relay number of the queue's last definition that another partition still
-    /// had from before a data loss. See [`crate::command::Definition::known`].
+    /// In partition 0, after a data loss: the relay number of the latest definition of this queue
+    /// that was recovered from another partition. See [`crate::command::Definition::known`].
     #[prost(uint64, tag = "8")]
     pub known: u64,
 }
@@ -45,8 +45,8 @@ pub(crate) struct Transit {
     pub namespace: String,
     #[prost(uint32, tag = "2")]
     pub source: u32,
-    /// The target partition. 0 in an outbox of queue definitions, each of which names its own
-    /// targets.
+    /// The target partition. An outbox of queue definitions stores 0, because each definition names
+    /// its own targets.
     #[prost(uint32, tag = "3")]
     pub target: u32,
     #[prost(enumeration = "Cargo", tag = "4")]
@@ -114,8 +114,8 @@ pub(crate) struct Relayed {
     /// All messages with a lower relay number have been received.
     #[prost(uint64, tag = "1")]
     pub next: u64,
-    /// Only before version 7: the relay numbers under which this partition passed on received
-    /// messages that the source partition may still resend.
+    /// Only before version 7: the relay numbers under which this partition passed on messages that
+    /// it had received. They cover the messages that the source partition may still resend.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
     /// The relay numbers of the batches that the latest out-of-order relay delivered ahead of

@@ -57,8 +57,8 @@ pub(crate) struct Heir {
     /// The user who performed the deletion; 0 if the user deleted their own account.
     #[prost(uint64, tag = "1")]
     pub user: u64,
-    /// The deleted user's last grants. They are kept so that deleting a user does not reactivate
-    /// bindings and other topology that a revoked grant had stopped.
+    /// The deleted user's last grants. Bindings and other topology that a revoked grant had stopped
+    /// must stay stopped after the user is deleted, so they are still checked against these grants.
     #[prost(message, repeated, tag = "2")]
     pub grants: Vec<command::Grant>,
 }

@@ -33,12 +33,13 @@ pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refus
     Ok(attributes(&decode_checked(encoded, now_ms)?))
 }
 
-/// Validates a message like [`admit`], for one that is not a workflow step. If it has the headers
-/// that identify a step, also returns a copy without them. With them, the message would get the
-/// idempotency key of that step, and a consumer would drop the step as a duplicate.
+/// Validates a message like [`admit`], for a message that is not a workflow step. If it has the
+/// headers that identify a step, also returns a copy without those headers. Keeping them would give
+/// the message that step's idempotency key, and a consumer would drop the real step as a duplicate.
 ///
 /// # Errors
-/// As for [`admit`]. The headers are no error, because handlers copy them from their steps.
+/// As for [`admit`]. Step headers are not an error, because handlers copy them from the steps that
+/// they receive.
 pub fn admit_plain(
     encoded: &Bytes,
     now_ms: impl FnOnce() -> u64,
@@ -84,8 +85,8 @@ pub(crate) fn check_deliver_at(deliver_at_ms: u64, now_ms: u64) -> Result<(), Re
     )
 }
 
-/// Counts the fields of an encoded message without decoding it. An empty header takes two bytes,
-/// but thirty times as much once decoded.
+/// Counts the fields of an encoded message without decoding it. Decoding first could exhaust
+/// memory: an empty header takes two bytes encoded, but thirty times as much decoded.
 fn count_fields(mut encoded: &[u8]) -> Result<usize, prost::DecodeError> {
     let mut fields = 0;
     while !encoded.is_empty() {

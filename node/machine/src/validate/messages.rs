@@ -54,7 +54,7 @@ pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refus
 }
 
 /// Checks only a settle command's counts and failure reasons. Each range of messages is checked
-/// when it is applied, since one range can be refused without the others.
+/// when it is applied, so that an invalid range does not fail the others.
 pub(crate) fn check_settle(command: &Settle) -> Result<(), Refusal> {
     check_ranges("ranges", command.ranges.iter())?;
     check_reasons(&command.reasons)

@@ -49,8 +49,8 @@ pub(crate) fn check_relay(command: &Relay) -> Result<(), Refusal> {
     )?;
     command.parcels.iter().try_for_each(|parcel| {
         at_most("number", parcel.number, u64::MAX / 2, "")?;
-        // Check only that the lengths add up, not the batch's size: a relayed dead letter has more
-        // headers than its original, so it may exceed the limit for a publish.
+        // Check only that the lengths add up, not the batch's size. A relayed dead letter has more
+        // headers than its original, so it may exceed the size limit for a publish.
         let is_whole = parcel
             .lengths
             .iter()

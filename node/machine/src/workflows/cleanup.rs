@@ -147,8 +147,8 @@ fn forward_signal<S: Store>(
         return Ok(false);
     };
     let workflow = state(tx, queue)?;
-    // A signal for an unknown workflow run is kept in a placeholder journal, so its `argument`
-    // holds the run's id instead.
+    // A signal for an unknown workflow run is kept in a placeholder journal. The run's id is then
+    // in the signal's `argument`, not in the journal's header.
     let run = match signal.argument.as_str() {
         "" => journal.header.id.as_str(),
         stray => stray,
@@ -168,8 +168,8 @@ fn forward_signal<S: Store>(
         ..Message::default()
     };
     let (namespace, partition) = split(&workflow.namespace);
-    // Send the message through an outbox to partition 0, which keeps it while the target queue is
-    // full, unavailable or missing.
+    // Send the message to partition 0 through an outbox. The message waits there while the target
+    // queue is full, unavailable or missing.
     let outbox = Transit {
         namespace: namespace.into(),
         source: partition.unwrap_or(0),

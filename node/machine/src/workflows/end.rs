@@ -136,8 +136,8 @@ pub(crate) fn set_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<
     }
 }
 
-/// Handles a workflow's retention timer: expires its oldest finished run, unless that would lose
-/// signals which cannot be forwarded yet.
+/// Handles a workflow's retention timer by expiring its oldest finished run. The run is kept longer
+/// if it has unread signals that cannot be forwarded yet.
 pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let queue = Fields::of(timer).queue()?;
     let missing = || StoreError(format!("{queue:?} has a timer but no finished run"));
@@ -173,7 +173,7 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
 }
 
 /// When a workflow is deleted, removes its expiry timer and subtracts its journals from the
-/// namespace's byte count. A later sweep deletes its rows.
+/// namespace's byte count. A later sweep deletes the workflow's rows.
 pub(crate) fn on_deletion<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let Some(workflow) = tx.queue(queue)?.workflow.take() else {
         return Ok(());

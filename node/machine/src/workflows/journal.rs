@@ -46,8 +46,8 @@ impl Journal {
         }
     }
 
-    /// Whether replaying the workflow run needs this journal entry. Of the entries before a
-    /// restart, it needs only the signals that were unread then.
+    /// Whether replaying the workflow run needs this journal entry. Entries from before a restart
+    /// are not needed, except for signals that were unread at the restart.
     pub(crate) fn needs(&self, number: u64, entry: &Entry) -> bool {
         let was_unread = entry.link == 0 || entry.link > self.first;
         number >= self.first || entry.kind() == EntryKind::Signal && was_unread
@@ -179,7 +179,7 @@ pub(crate) fn journal_from_message(
     let started = Entry {
         time_ms: started_ms,
         // Record a parent run only if the message is a workflow step. A forwarded signal also has a
-        // header that names a run, but that run is not its parent.
+        // header that names a run, but that run did not start this one.
         name: match text(STEP_HEADER).is_empty() {
             true => String::new(),
             false => text(RUN_HEADER),
@@ -206,7 +206,8 @@ pub(crate) fn journal_from_message(
 pub(crate) struct OpenJournal {
     pub(crate) id: RunId,
     pub(crate) header: Journal,
-    /// The journal's `stored_bytes` when it was read, which the quota counters already include.
+    /// The journal's `stored_bytes` at the time it was read. The quota counters already include
+    /// this amount.
     counted: u64,
 }
 
@@ -302,8 +303,8 @@ impl OpenJournal {
         tx.rows.insert(&place, known.encode_to_vec().into())
     }
 
-    /// Deletes expired signal ids, checking only the few whose row keys follow `from`. The keys are
-    /// hashes, so this samples the ids evenly, and keeps the expired ones to a fraction of all.
+    /// Deletes expired signal ids, checking only the few whose row keys follow `from`. Row keys are
+    /// hashes, so repeated calls sample the ids evenly. That keeps the share of expired ids small.
     fn delete_expired_ids<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,

@@ -51,8 +51,9 @@ pub(crate) fn finish_entry<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreErro
     if !tx.has_workflow_work {
         return Ok(());
     }
-    // Deliver the outcomes of workflow steps only after the commands: delivery changes a
-    // subscription, which the operation that caused the outcome may be iterating over.
+    // Deliver the outcomes of workflow steps only after all commands. Delivery changes a
+    // subscription, and the command that caused an outcome could still be iterating over that
+    // subscription.
     outcomes::deliver(tx, tx.capped_row_limit(WORKFLOW_ROWS_MIN))?;
     cleanup::run(tx, tx.rows.touched() + WORKFLOW_ROWS_MIN)
 }

@@ -42,8 +42,8 @@ pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnA
     }
 }
 
-/// Identifies a workflow step. The position of its run is left out, because that changes if the run
-/// is started again after a restore.
+/// Identifies a workflow step. The run's position is left out, because a run that is started again
+/// after a restore gets a new position.
 fn step_identity(address: &ReturnAddress) -> [&str; 3] {
     let RunRef {
         namespace,
@@ -53,8 +53,8 @@ fn step_identity(address: &ReturnAddress) -> [&str; 3] {
     [namespace, workflow, &address.entry.id]
 }
 
-/// Hashes the names that identify a workflow step, separated by NUL, which no name contains. Never
-/// returns 0.
+/// Hashes the names that identify a workflow step. They are joined with NUL, which no name
+/// contains. Never returns 0.
 fn step_hash_of(address: &ReturnAddress) -> u64 {
     (id_of(&step_identity(address).join("\0")) as u64).max(1)
 }
@@ -111,7 +111,8 @@ pub(crate) fn store_return_address<S: Store>(
 }
 
 /// Handles a workflow step whose message has the same id as the message at `position`. A step never
-/// adopts another step's message or run, since it may lack permission to read that result.
+/// adopts the message or child run of another step, because its caller may lack permission to read
+/// the other step's result.
 ///
 /// Returns true if the step still needs a new message. That is the case if the id is in use only
 /// because of another subscription or a seek.
@@ -259,8 +260,8 @@ pub(crate) fn report_step_missing<S: Store>(
     enqueue_outcome(tx, address)
 }
 
-/// After a subscription gets a new internal id, moves the records of which workflow runs wait for
-/// the messages `from..to` to that id.
+/// Moves the return addresses of `messages` from a subscription's `old` internal id to its `new`
+/// one. A return address records which workflow run waits for a message.
 pub(crate) fn migrate<S: Store>(
     tx: &mut Tx<'_, S>,
     old: SubId,
@@ -347,8 +348,8 @@ pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
     Ok(())
 }
 
-/// Whether the namespace that a workflow step's outcome is addressed to still exists. If it was
-/// deleted before a sweep found the step, the calling run is gone too.
+/// Whether the namespace that a workflow step's outcome is addressed to still exists. The namespace
+/// may have been deleted before a sweep found the step's message. The calling run is then gone too.
 fn namespace_exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<bool, StoreError> {
     let here = quorate_terms::partitions::bind(&outcome.caller.namespace, outcome.source);
     match lookup::namespace(&tx.rows, &here) {
@@ -358,8 +359,8 @@ fn namespace_exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<b
     }
 }
 
-/// Appends a workflow step's outcome to the calling run's journal. A run that has ended, or was
-/// deleted with its workflow, no longer needs it.
+/// Appends a workflow step's outcome to the calling run's journal. The outcome is dropped if the
+/// run has ended, or was deleted with its workflow.
 pub(crate) fn receive<S: Store>(
     tx: &mut Tx<'_, S>,
     outcome: StepOutcome,

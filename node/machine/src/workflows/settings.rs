@@ -74,8 +74,8 @@ pub(crate) fn forbid(
     }
 }
 
-/// Refuses to remove a message if it is a workflow run, because that would skip the run's
-/// compensation and the audit log.
+/// Refuses to remove a message if it is a workflow run. Removing it would skip the run's
+/// compensation, and leave no audit record.
 pub(crate) fn forbid_removal<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<(), Stop> {
     Ok(forbid(
         &of(tx, id)?,
@@ -125,8 +125,9 @@ pub(crate) fn check_queue(queue: &QueueSettings) -> Result<(), Refusal> {
     refuse_first_unsupported([
         (queue.ttl_ms != 0, "ttl_ms", "a time to live"),
         (queue.priorities, "priorities", "priorities"),
-        // Refuse length limits: a new workflow run that waits for space would hold up the signals
-        // and cancels that are relayed after it, which could end other runs.
+        // Refuse length limits. A new workflow run that waits for space would hold up the signals
+        // and cancels relayed after it. Those messages could be the ones that end other runs and
+        // free the space.
         (queue.max_length != 0, "max_length", LIMIT),
         (queue.max_bytes != 0, "max_bytes", LIMIT),
         (

@@ -11,8 +11,8 @@ use crate::tables::key;
 use crate::tables::row::{self, Ids};
 use crate::tx::Tx;
 
-/// Skips the numbers that a data loss may have left in clients' hands. Session ids jump past them
-/// immediately. Positions, lease tokens and KV versions jump when the next one is issued.
+/// After a data loss, skips the numbers that clients may still hold. Session ids jump past those
+/// numbers immediately. Positions, lease tokens and KV versions jump when the next one is issued.
 pub(crate) fn begin_epoch<S: Store>(tx: &mut Tx<'_, S>, command: BeginEpoch) -> Done {
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.data_loss_epoch += 1;

@@ -82,8 +82,8 @@ pub(crate) fn put_layout<S: Store>(
     }
     record_split(tx, &before, &layout)?;
     if std::mem::take(&mut progress.is_recovering) {
-        // Shards that were unreachable during the recovery may have catalogue copies with higher
-        // revisions and user ids, so skip past those.
+        // Skip ahead in catalogue revisions and user ids. Shards that were unreachable during the
+        // recovery may have catalogue copies with higher ones.
         let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
         progress.begun = progress.begun.max(ids.numbers_from);
         ids.last_user = ids.last_user.max(ids.numbers_from);
@@ -179,7 +179,7 @@ pub(crate) fn find<S: Store>(
 }
 
 /// Applies [`PutNamespace`] to a namespace in a data shard. A deletion only marks the namespace as
-/// closing, since only that shard knows whether it is empty.
+/// closing, because only the data shard knows whether the namespace is empty.
 pub(crate) fn put_placed_namespace<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PutNamespace,

@@ -88,8 +88,8 @@ pub(crate) fn take_tombstone<S: Store>(
     Ok(former.or(all.floor).unwrap_or_default())
 }
 
-/// Stores a deleted namespace's last position, lease token and KV version as a tombstone, unless
-/// every new namespace already starts above those.
+/// Stores a deleted namespace's last position, lease token and KV version as a tombstone. No
+/// tombstone is needed if every new namespace already starts above those numbers.
 pub(crate) fn store_tombstone<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,
@@ -196,8 +196,9 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if row.tombstones > 0 || has_relayed {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
-    // Keep counting what outlives the namespace. Once its producer sessions have expired and its
-    // deleted queues are garbage-collected, the row is empty and is deleted.
+    // Keep the usage counters for whatever outlives the namespace: producer sessions that have not
+    // expired, and deleted queues that await garbage collection. The row is deleted once those
+    // counters reach zero.
     let Namespace {
         producers,
         consumers,
@@ -217,8 +218,9 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     Ok(())
 }
 
-/// Removes one deleted namespace's tombstone, and raises the position, lease token and KV version
-/// at which all new namespaces without a tombstone start.
+/// Removes the tombstone of one deleted namespace, and merges its numbers into the common floor.
+/// The floor is the position, lease token and KV version at which a new namespace without a
+/// tombstone starts.
 fn merge_tombstone<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
     let tombstones = key::all(Table::NamespaceTombstone);
     let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else {

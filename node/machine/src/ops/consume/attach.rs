@@ -117,8 +117,8 @@ pub(crate) fn clear_single_poll_credit<S: Store>(tx: &mut Tx<'_, S>) -> Result<(
     Ok(())
 }
 
-/// Keeps ordinary consumers away from a workflow, because acknowledging would end its runs
-/// unexecuted.
+/// Refuses an ordinary consumer on a workflow, and a workflow worker on an ordinary queue. An
+/// ordinary consumer's acknowledgements would end workflow runs without executing them.
 fn check_workflow_consumer(sub: &Sub, command: &Attach) -> Result<(), Refusal> {
     match (sub.is_workflow, command.executes_runs) {
         (true, false) => Err(Refusal::Invalid {

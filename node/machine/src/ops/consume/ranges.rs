@@ -124,8 +124,8 @@ impl Range {
         attempt: u32,
         settings: &Settings,
     ) -> RetryTime {
-        // A delay of 0 means the subscription's backoff, so 1 stands for no delay. The messages are
-        // then ready at once, so that later ones cannot overtake them.
+        // A `delay_ms` of 1 stands for no delay, because 0 selects the subscription's backoff. Make
+        // such messages ready at once, so that later messages cannot overtake them.
         match self.delay_ms == 1 && tx.version >= OUTBOXES {
             true => RetryTime::Now,
             false => RetryTime::At(

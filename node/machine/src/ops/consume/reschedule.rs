@@ -59,8 +59,8 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
 }
 
 /// Returns a message's position, and the range of delayed messages that holds it in each
-/// subscription. Refuses the command unless it is delayed in every subscription that has not
-/// finished it.
+/// subscription. The message must be delayed in every subscription that has not finished it, or the
+/// command is refused.
 pub(crate) fn find_delayed_message<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -170,8 +170,8 @@ fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, Stor
         process_parked_runs(tx, id, job, limit)?;
         begun = true;
     }
-    // In a workflow, a message key is parked exactly as long as its workflow run is, so keys must
-    // not be unparked separately.
+    // In a workflow, do not unpark message keys separately. A key is parked exactly as long as its
+    // workflow run is parked.
     if tx.sub(id)?.is_workflow {
         return Ok(true);
     }

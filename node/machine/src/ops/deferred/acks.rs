@@ -42,8 +42,8 @@ pub(super) fn check<S: Store>(
     range: &Range,
     acks: &mut CommandAcks,
 ) -> Result<Option<u64>, StoreError> {
-    // Do not buffer acknowledgements in a queue with tracing: its trace must list them in command
-    // order, each with its user.
+    // Do not buffer acknowledgements if the queue has tracing. The trace must list acknowledgements
+    // in command order, each with the user who sent it.
     if range.outcome != Outcome::Ack || tx.queue(sub.queue)?.settings.trace_bytes > 0 {
         return Ok(None);
     }

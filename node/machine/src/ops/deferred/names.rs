@@ -20,8 +20,8 @@ pub(super) struct Names {
     subs: Known<QueueId, SubId>,
 }
 
-/// Cached name lookups, each as (parent, name, id). Most Raft entries need only one, with a short
-/// name, so that case does not allocate.
+/// Cached name lookups, each as (parent, name, id). Most Raft entries look up only one short name,
+/// which is stored inline without allocating.
 type Known<P, T> = SmallVec<[(P, SmallVec<[u8; 32]>, T); 1]>;
 
 fn cached_lookup<P: PartialEq, T: Copy>(

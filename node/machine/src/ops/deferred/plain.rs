@@ -18,7 +18,7 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 
 /// The maximum publishes, KV writes or preconditions in a transaction whose writes may be buffered.
-/// This keeps it far below the limits on a transaction's work.
+/// Such a transaction stays far below the limits on a transaction's work.
 const PARTS_MAX: usize = 16;
 /// The maximum messages that a transaction may acknowledge if its writes are to be buffered and
 /// combined with those of other commands.
@@ -26,8 +26,8 @@ const ACKS_MAX: u64 = 256;
 
 const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REACH_MAX);
 
-/// Whether the transaction is simple enough to run while earlier commands' writes are still
-/// buffered: it reads nothing that they change, except the leases that it acknowledges.
+/// Whether the transaction is simple enough to run while the writes of earlier commands are still
+/// buffered. It must read nothing that those writes change, except the leases that it acknowledges.
 fn is_deferrable(command: &Transact) -> bool {
     let Transact {
         require,

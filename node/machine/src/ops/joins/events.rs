@@ -115,8 +115,9 @@ fn set_timer<S: Store>(
     let would_displace = is_elsewhere
         && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
     // Store no delayed message as the wait's timer if it would displace other messages, or if the
-    // queue is a workflow, which has no delays. Nor if this transaction also signals the event: the
-    // signal could not cancel a timer that subscriptions have not scanned yet.
+    // queue is a workflow, which has no delays. Also store none if this transaction signals the
+    // event too. The signal would have to cancel the timer, and cannot do so before subscriptions
+    // have scanned it.
     if would_displace || home.is_paired || tx.queue(queue)?.workflow.is_some() {
         Encoded::of(&message)
             .messages()
@@ -201,9 +202,9 @@ pub(super) fn signal<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Publishes the message of a wait for an event, after the delayed copy that served as its timer
-/// was cancelled. If the message is relayed to another partition, its relay number is recorded in
-/// that copy's status.
+/// Publishes the message of a wait for an event, after the wait's timer (a delayed copy of the
+/// message) was cancelled. If the message is relayed to another partition, its relay number is
+/// recorded in the timer's status.
 fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -224,9 +225,9 @@ fn replace_timer<S: Store>(
     Ok(())
 }
 
-/// Cancels an event's timer (a delayed message) unless it is due or gone, and returns that message
-/// without the delay. The copy in the event's KV record is not used, because anyone with a grant on
-/// the key could have written it.
+/// Cancels an event's timer (a delayed message), and returns that message without the delay.
+/// Returns `None` if the timer is due or gone. The event's KV record has a copy of the message too,
+/// but is not trusted: anyone with a grant on the key could have written it.
 pub(super) fn take_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
@@ -248,8 +249,8 @@ pub(super) fn take_timer<S: Store>(
         return Ok(None);
     };
     for sub in tx.queue(queue)?.subs.clone() {
-        // The subscription has not scanned the timer's delayed message yet, so it cannot be
-        // cancelled. A tick will scan it soon.
+        // The timer (a delayed message) cannot be cancelled until the subscription has scanned it.
+        // A tick will do that soon.
         if position >= tx.sub(SubId { queue, sub })?.scanned_end(u64::MAX) {
             return Err(Refusal::Postponed.into());
         }
@@ -309,9 +310,9 @@ pub(super) fn time_out_without_timer<S: Store>(
     Ok(Record::Waiting(then.due_at(0)))
 }
 
-/// Makes a wait for an event still time out after the event's KV record is deleted. If the timeout
-/// depends on that record, the wait's message is published now, with a delay, in the partition
-/// where it belongs.
+/// Ensures that a wait for an event still times out after the event's KV record is deleted. If the
+/// timeout depends on that record, the wait's message is published now as a delayed message, in the
+/// partition where it belongs.
 pub(super) fn detach_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -345,8 +346,8 @@ pub(super) fn detach_waiter<S: Store>(
     published
 }
 
-/// The message to publish on the timeout of a wait that has no delayed message as its timer. `None`
-/// if its queue was purged or deleted.
+/// For a wait that has no delayed message as its timer: the message to publish on timeout. `None`
+/// if the target queue was purged or deleted.
 fn untimed_timeout_message<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
@@ -356,9 +357,9 @@ fn untimed_timeout_message<S: Store>(
     Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 
-/// Handles a wait, relayed from another partition, for an event that is already being waited for.
-/// The second wait can only time out. Its message gets no id, because the first wait's message has
-/// that id.
+/// Handles a second wait for the same event, relayed from another partition. The second wait can
+/// only time out. Its message gets no id, because the first wait's message already uses the event's
+/// id.
 pub(super) fn time_out_surplus_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,

@@ -76,8 +76,8 @@ impl Home {
         )?)
     }
 
-    /// Refuses a `Join` now if its target queue would later refuse its message. Only partition 0
-    /// checks this, because only it knows every queue.
+    /// Refuses a `Join` now if the target queue would later refuse the join's message. Only
+    /// partition 0 checks this, because no other partition knows every queue.
     pub(super) fn check_target<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -182,9 +182,9 @@ impl Home {
     }
 }
 
-/// Whether the message of a fan-in or event must wait so as not to overtake earlier messages for
-/// its queue. That is so if the partition that relayed the `Join` lacks the queue, and has yet to
-/// relay such messages.
+/// Whether the message of a fan-in or event must wait, so as not to overtake earlier messages for
+/// its queue. It must if the `Join` came from a partition that lacks the queue and is still
+/// relaying such earlier messages.
 fn must_wait_for_relayed_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

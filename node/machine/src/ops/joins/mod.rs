@@ -179,8 +179,8 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
 }
 
 /// Whether the message that a fan-in's child carries is small enough to be exempt from the byte
-/// quota. Only the last child's message is published, so a fan-in exceeds the quota by at most that
-/// much.
+/// quota. Only the last child's message is published, so a fan-in exceeds the quota by at most one
+/// such message.
 fn is_quota_exempt_size(join: &Join) -> bool {
     join.message.len() <= KEPT_MESSAGE_BYTES_MAX
 }
@@ -222,8 +222,8 @@ fn push_to_outbox<S: Store>(
     .map(drop)
 }
 
-/// Assigns the message of a fan-in or event to the current partition if it has no key, id or
-/// partition, like the transaction's other such messages.
+/// If the message of a fan-in or event has no key, id or partition, assigns it to the current
+/// partition. The transaction's other messages are placed the same way.
 fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
     let mut message = Message::decode(join.message.clone()).unwrap_or_default();
     let is_placed = message.partition.is_some()
@@ -253,8 +253,8 @@ pub(super) fn apply_relayed_join<S: Store>(
     if join.removes {
         return removal::apply_relayed(tx, namespace, join);
     }
-    // The source partition has validated the `Join`, but may then have added a partition number
-    // that takes its message over the size limit.
+    // A `Join` that its source partition has validated can still fail the message size check here.
+    // The source may have added a partition number to the message after validating it.
     let is_too_long = |refusal: &Refusal| {
         matches!(
             refusal,

@@ -25,8 +25,8 @@ pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
 
-/// Applies a client's write, and returns the key's version. Deleting the key of a fan-in or event
-/// in any partition frees that name, as it does without partitions.
+/// Applies a client's KV write, and returns the key's version. Deleting the key of a fan-in or
+/// event frees its name for reuse, even if another partition stores its state.
 pub(in crate::ops) fn write_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -55,8 +55,8 @@ pub(in crate::ops) fn write_key<S: Store>(
 }
 
 /// Cancels a wait for an event if no delayed message in this partition serves as its timer. Returns
-/// true if the caller has nothing more to cancel. The cancel is relayed to another partition only
-/// if it cannot fail, because its transaction does not learn the result.
+/// true if the caller has nothing more to cancel. The transaction never learns the result of a
+/// relayed cancel, so only one that cannot fail (`if_delayed`) is relayed.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,

@@ -53,8 +53,8 @@ pub(in crate::ops) fn reschedule_untimed<S: Store>(
 }
 
 /// If `op` may add limits or retention, removes the event timers (delayed messages) that belong to
-/// other partitions, since they would displace the queue's own messages. Returns false if some
-/// timers remain for another attempt.
+/// other partitions. Under such limits, the timers would displace the queue's own messages. Returns
+/// false if some timers remain for another attempt.
 pub(in crate::ops) fn withdraw_timers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

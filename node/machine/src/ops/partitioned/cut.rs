@@ -19,9 +19,9 @@ use crate::tables::row::{self, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
 
-/// Preserves per-key order when a queue is partitioned: in each subscription ordered by key, the
-/// new partitions wait until partition 0 has finished the existing messages. Refuses a backlog that
-/// would hold them back until an operator acts or a delay ends.
+/// Preserves per-key order when a queue is partitioned. In each subscription ordered by key, the
+/// new partitions wait until partition 0 has finished the existing messages. The command is refused
+/// if delayed or parked messages would prolong that wait.
 pub(super) fn hold_back_new_partitions<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -50,9 +50,9 @@ pub(super) fn hold_back_new_partitions<S: Store>(
     Ok(())
 }
 
-/// While a newly partitioned queue still waits for partition 0 to finish its earlier messages,
-/// makes new subscriptions with order `key` wait too. `before` is the queue's definition without
-/// them.
+/// Makes new subscriptions with order `key` wait too, while a newly partitioned queue waits for
+/// partition 0 to finish its earlier messages. `before` is the queue's definition without the new
+/// subscriptions.
 pub(super) fn hold_back_new_subs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -93,8 +93,8 @@ pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Resul
     Ok(())
 }
 
-/// Refuses to redrive a message from before the partitioning if the other partitions no longer wait
-/// for it, because one of them may lease its key at the same time.
+/// Refuses to redrive a message from before the partitioning once the other partitions have stopped
+/// waiting for it. Another partition may now be delivering messages with the same key.
 pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
     if position >= sub.cut_checked {
         return Ok(());
@@ -111,8 +111,9 @@ pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
     })
 }
 
-/// Periodically checks a newly partitioned queue. Tells the other partitions to start delivering in
-/// each subscription in which partition 0 has finished the messages from before the partitioning.
+/// Periodically checks whether partition 0 of a newly partitioned queue has finished the messages
+/// from before the partitioning. For each subscription that has, tells the other partitions to
+/// start delivering.
 pub(crate) fn release_if_drained<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -134,8 +135,9 @@ pub(crate) fn release_if_drained<S: Store>(
     }
 }
 
-/// Applies two fields of a subscription's relayed settings: whether to wait until partition 0 has
-/// finished the messages from before the partitioning, and the lowest token for new leases.
+/// Applies `cut` and `token_floor` from a subscription's relayed settings. `cut` pauses delivery
+/// until partition 0 has finished the messages from before the partitioning. `token_floor` is the
+/// lowest token for new leases.
 pub(super) fn adopt_delivery_hold<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -152,8 +154,8 @@ pub(super) fn adopt_delivery_hold<S: Store>(
         sub.next_token = sub.next_token.max(wanted.token_floor);
     }
     tx.touch(id);
-    // Partition 0 takes settings from another partition only after a restore, which may also have
-    // lost the timer for this periodic check.
+    // Restart the periodic check for finished messages. Partition 0 takes settings from another
+    // partition only after a restore, and the restore may have lost the check's timer.
     if is_first && is_new {
         schedule_check(tx, id.queue)?;
     }
@@ -225,8 +227,8 @@ pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>
 }
 
 /// The first message from before the partitioning that partition 0 must finish before the other
-/// partitions deliver. To bound the work, a parked message is returned once `skips_left` parked
-/// ones have been skipped.
+/// partitions deliver. To bound the work, at most `skips_left` parked messages are skipped, and the
+/// next one is returned.
 fn first_awaited_message(
     rows: &impl Read,
     id: SubId,

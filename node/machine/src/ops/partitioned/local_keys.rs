@@ -40,9 +40,9 @@ pub(crate) fn update_for_partition_count<S: Store>(
     // Asking again for a queue's current partition count, with `remaps_keys`, makes the namespace
     // spread its partition-local KV keys over that many partitions.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
-    // The partition-local KV keys are spread over a Kafka topic's new partition count only if no
-    // other queue uses them, because a Kafka client cannot confirm that those queues may lose
-    // access.
+    // When a Kafka topic grows, the partition-local KV keys follow its new partition count only if
+    // no other queue uses the keys. Other queues would lose access to them, and a Kafka client has
+    // no way to confirm that loss.
     let follow = remaps_keys
         && before == keys_before
         && (!is_topic || is_sole_user || row.partitioned_queues == 1);

@@ -35,9 +35,9 @@ pub(crate) fn receive<S: Store>(
         None => None,
     };
     match known {
-        // After a data loss, other partitions send their newer queue definitions back to partition
-        // 0. Accept one only if it replies to the latest that partition 0 sent, since a later
-        // change triggers another reply.
+        // After a data loss in partition 0, the other partitions send back their newer queue
+        // definitions. Accept only a reply to the latest definition that partition 0 sent. An older
+        // reply can be ignored, because each later definition triggers another reply.
         Some((id, row))
             if at == Some(0) && sent.answers == row.defined && sent.known > row.known =>
         {
@@ -103,8 +103,8 @@ macro_rules! take_changed {
 }
 
 /// Merges the user's latest change in partition 0 (`sent`) into this partition's queue definition
-/// (`own`), which has settings that partition 0 has lost. A change that conflicts with those is
-/// dropped.
+/// (`own`). `own` has settings that partition 0 has lost. A change that conflicts with those
+/// settings is dropped.
 fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     let Some(before) = sent.before.take() else {
         return Definition {
@@ -184,8 +184,8 @@ fn apply_sub_change(
     own
 }
 
-/// Returns the queue definition `newer`, plus the subscriptions that only `other` has, since those
-/// may hold messages too.
+/// Returns the queue definition `newer`, plus the subscriptions that only `other` has. Those
+/// subscriptions are kept because they may hold messages.
 fn merge_subs(mut newer: Definition, other: &Definition) -> Definition {
     for sub in &other.subs {
         if newer.subs.len() < SUBSCRIPTIONS_MAX

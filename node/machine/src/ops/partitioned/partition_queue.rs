@@ -99,8 +99,8 @@ fn check_partition_increase<S: Store>(
     before: u32,
     command: &PartitionQueue,
 ) -> Result<(), Stop> {
-    // Log queues are excluded: Kafka consumers read by offset, so new partitions cannot be made to
-    // wait for the earlier messages.
+    // Log queues are excluded. Kafka consumers read by offset, so a log's new partitions cannot be
+    // made to wait until its earlier messages are finished.
     let is_plain = before == 0 && tx.queue(id)?.log.is_none();
     let problem = if command.releases {
         format!("must be the current number, {before}, to release them")
@@ -145,8 +145,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     let name = name.to_owned();
     let mut start = check_op_and_get_start(&op)?;
     if tx.version >= JOINS && start.kind() == StartKind::Latest {
-        // Record the subscription's creation time, so that a partition which learns of it late can
-        // start it there.
+        // Record the subscription's creation time. A partition that learns of the subscription late
+        // starts it at that time.
         start.at = tx.now_ms;
     }
     if let Some(own) = op.relayed_namespace() {
@@ -154,8 +154,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     }
     let reply = tx.atomically(|tx| {
         if !crate::ops::joins::withdraw_timers(tx, id, &name, &op)? {
-            // Some event timers remain to be removed. Return no error, because that would roll back
-            // those removed so far, and the next attempt would start over.
+            // Some event timers remain to be removed. Do not return an error: it would roll back
+            // the removals so far, and the next attempt would start over.
             return Ok(None);
         }
         let mut before = definitions::of(tx, id, &name)?;

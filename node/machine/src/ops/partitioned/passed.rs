@@ -9,13 +9,13 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, QueueId, Table, key, row};
 use crate::tx::Tx;
 
-/// Partition 0 keeps a deduplication marker for each outbox of messages whose source partition
-/// lacks their queue. Whenever one is added, this many are checked for removal, which keeps their
-/// total small.
+/// Partition 0 keeps a deduplication marker for each source partition and each queue that the
+/// source lacks. Whenever it adds a marker, it checks this many others for removal. That keeps the
+/// number of markers small.
 const EXAMINED: usize = 4;
 
-/// The next relay number that this partition expects from the outbox that sent `command`. It has
-/// received all lower ones.
+/// The next relay number that this partition expects from the outbox that sent `command`. The
+/// partition has received all lower numbers.
 pub(crate) fn next_expected(
     rows: &impl Read,
     namespace: u32,
@@ -47,9 +47,9 @@ pub(crate) fn advance_marker<S: Store>(
     if command.floor > known {
         tx.rows.put(&all, row::of_u64(command.floor))?;
     }
-    // Remove the deduplication markers at or below the floor: the relay number below which the
-    // source partition has deleted all its batches. The floor itself still rejects duplicates,
-    // which a deposed leader may yet send.
+    // Remove the deduplication markers at or below the floor. The floor is the relay number below
+    // which the source partition has deleted all its batches. A deposed leader may still resend
+    // those batches, but the floor alone is enough to reject them.
     let mut from = place.next();
     for _ in 0..if before == 0 { EXAMINED } else { 0 } {
         let Some((found, value)) = tx.rows.first(&from, &all.end())? else {
@@ -64,8 +64,8 @@ pub(crate) fn advance_marker<S: Store>(
     Ok(())
 }
 
-/// Moves the markers that deduplicate relayed messages, which version 6 stored with their queue, to
-/// rows that outlive the queue. Call before deleting it.
+/// Version 6 stored the markers that deduplicate relayed messages with their queue. This moves them
+/// to rows that outlive the queue. Call it before deleting the queue.
 pub(crate) fn migrate_markers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

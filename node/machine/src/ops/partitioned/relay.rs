@@ -91,9 +91,9 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .parcels
         .first()
         .is_some_and(|first| first.number < before.next);
-    // The relay of a queue definition must not wait for the definition that this partition sends
-    // back in reply. That reply triggers another definition, which would be stuck behind this
-    // relay.
+    // A relayed queue definition must not wait for the definition that this partition sends in
+    // reply. Partition 0 answers that reply with yet another definition, which would be stuck
+    // behind the waiting one.
     let sent = tx
         .sent
         .span
@@ -114,8 +114,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     })
 }
 
-/// Refuses relayed batches whose partition was chosen for another queue of the same name, or under
-/// queue settings that have not reached this partition yet.
+/// Refuses relayed batches that were meant for another queue with the same name. Also refuses
+/// batches that were assigned to this partition under queue settings that it has not received yet.
 fn check_definition<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -130,8 +130,8 @@ fn check_definition<S: Store>(
     {
         return Err(Refusal::UnknownQueue(command.queue.clone()).into());
     }
-    // Partition 0 never waits for newer queue settings: it lags behind another partition only after
-    // a data loss, and would never catch up.
+    // Partition 0 never waits for newer queue settings. It can lag behind another partition only
+    // after a data loss, and the wait would then never end.
     let own = tx
         .queue(queue)?
         .partitioning
@@ -188,9 +188,9 @@ fn store_parcels<S: Store>(
     Ok((next, blocked))
 }
 
-/// Answers a relay to a queue that does not exist. Skips the batches that the queue accepted before
-/// it was deleted, and those that an exchange routed to it, since the deletion would have removed
-/// them too. The others wait until the queue exists.
+/// Answers a relay to a queue that does not exist. Batches that the queue accepted before its
+/// deletion are skipped. So are batches that an exchange routed to it, which the deletion would
+/// have removed. Other batches wait until the queue exists.
 fn reply_for_missing_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
     let Some(last) = command.parcels.iter().take_while(is_gone).last() else {
@@ -327,8 +327,8 @@ fn store_messages<S: Store>(
             .append(tx, queue, &adapter, &all)
             .map(drop);
     }
-    // It is too late to refuse a priority: the source partition has checked that if it could. So a
-    // queue without priorities still accepts the messages.
+    // A queue without priorities still accepts relayed messages that have one. It is too late to
+    // refuse them: only the source partition could have done so.
     if !tx.queue(queue)?.settings.priorities {
         messages.attributes &= !PRIORITISED;
     }

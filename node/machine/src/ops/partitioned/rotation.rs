@@ -20,9 +20,9 @@ pub(crate) fn avoid_partitions<S: Store>(tx: &mut Tx<'_, S>, command: AvoidParti
     Ok(Reply::Done)
 }
 
-/// Chooses the next partition in round-robin order that is neither down nor stalled, and skips the
-/// local one if `is_own_full`. Falls back to the local partition, since that can refuse the
-/// messages, whereas relaying would leave them waiting.
+/// Chooses the next partition in round-robin order that is neither down nor stalled. Skips the
+/// local partition if `is_own_full`. If none qualifies, returns the local partition: it can refuse
+/// the messages at once, whereas relayed messages would be left waiting.
 pub(crate) fn choose<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,

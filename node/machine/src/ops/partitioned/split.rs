@@ -69,8 +69,8 @@ pub(crate) fn choose_partitions<S: Store>(
         each: Vec::with_capacity(messages.lengths.len()),
         rotated: None,
     };
-    // A message that starts a workflow run and was already accepted can no longer be refused for
-    // naming the wrong partition, so its key decides the partition.
+    // The key of a workflow run decides its partition, even if the message names another. The
+    // message was already accepted, so it can no longer be refused for the mismatch.
     let key_wins = tx.placing == Placing::Passing
         && messages
             .address
@@ -183,8 +183,8 @@ pub(crate) fn plan<S: Store>(
             ..Transit::default()
         };
         transit::check_capacity(tx, queue.namespace, &to, messages.address)?;
-        // Refuse a message that can never fit in the queue, because it would block the messages
-        // that are relayed after it.
+        // Refuse a message that can never fit in the queue. In the outbox, it would block all later
+        // messages for its partition.
         let limit = tx.queue(queue)?.settings.max_bytes;
         let more = parcel.lengths.iter().max().map_or(0, |it| u64::from(*it));
         if limit != 0 && more > limit && tx.placing != Placing::Passing {
@@ -264,7 +264,8 @@ impl Split {
     }
 }
 
-/// A partition that relays messages to partition 0, because it lacks their queue or routes.
+/// A partition that relays messages to partition 0, because it does not store their target queue or
+/// the routes for them.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender<'a> {
     /// The internal id of the partition, which is stored as a namespace of its own.
@@ -406,8 +407,8 @@ pub(crate) fn queues_for_subject<S: Store>(
     names.iter().map(find).collect()
 }
 
-/// Refuses a transaction that uses partition-local KV keys together with a lease, if the lease's
-/// queue has a different partition count from the one that those keys are spread over.
+/// Refuses a transaction that uses both a lease and partition-local KV keys, if the partition
+/// counts differ. The lease's queue must have as many partitions as the keys are spread over.
 pub(crate) fn check_local_key_access<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -378,8 +378,8 @@ pub(crate) fn write<S: Store>(
     Ok((first_position, superseded))
 }
 
-/// Extracts the per-message metadata, such as keys and due times, that is stored with a batch apart
-/// from the bodies, if there is any.
+/// Extracts a batch's per-message metadata, such as keys and due times, if it has any. The metadata
+/// is stored apart from the bodies.
 fn extract_columns(
     messages: Messages<'_>,
     now_ms: u64,
@@ -394,8 +394,8 @@ fn extract_columns(
     let hashed = settings.retain.latest_per_key;
     let mut attributes = messages.attributes | if hashed { KEYED } else { 0 };
     if settings.workflow() {
-        // Ignore delays and TTLs, since a workflow run must neither be reordered nor expire.
-        // Messages copied from other queues may have them, and cannot be refused for that.
+        // Ignore delays and TTLs, since a workflow run must neither be reordered nor expire. A
+        // message copied from another queue may have either, and cannot be refused.
         attributes &= !(DELAYED | EXPIRES);
     }
     if attributes & (KEYED | DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) == 0 {

@@ -38,7 +38,7 @@ pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
     done
 }
 
-/// Whether the batch has only tombstones for a compacted log, which is how such a log shrinks.
+/// Whether the batch is for a compacted log and has only tombstones, the records that delete keys.
 fn deletes_keys<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -130,7 +130,8 @@ fn store_batch<S: Store>(
         }
         .into());
     }
-    // With these settings each message touches its own rows, all in one entry, so limit the batch.
+    // With these settings, each message touches rows of its own. The whole batch is applied in one
+    // Raft entry, so limit its message count.
     if settings.retain.latest_per_key
         || settings.on_full() == OnFull::DropOldest
         || queue.ready_limit.is_some()
@@ -198,8 +199,8 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
             Ok(Reply::Done)
         };
     }
-    // Commit only the transaction that the command names. An earlier one can still be open only if
-    // its coordinator has lost data.
+    // Commit the open transaction only if the command names it, and otherwise abort it. An earlier
+    // transaction can still be open only if its coordinator has lost data.
     let commits = command.marker() == Marker::Commit && serial == row.serial;
     end_transaction(tx, id, &mut row, commits)?;
     raise_epoch(&mut row, command.epoch);

@@ -144,8 +144,8 @@ impl<'a> Messages<'a> {
         let is_relayed = matches!(tx.placing, Placing::Arrived | Placing::Passing);
         let row = tx.queue(queue)?;
         // A queue with a schema refuses forwarded copies such as dead letters, because no leader
-        // validates them, so they wait at their source. One relayed from another partition is
-        // stored anyway, because it would hold up the messages behind it.
+        // has validated them. The refused copies wait at their source. A copy relayed from another
+        // partition is stored anyway: refusing it would block the messages behind it.
         if self.forwarded && !is_relayed && row.settings.rule() != 0 {
             return Err(Refusal::Invalid {
                 field: "queue",

@@ -245,7 +245,7 @@ fn store_receipts<S: Store>(
 }
 
 /// Deletes the receipt rows that the producer has acknowledged, within the work budget. Leftover
-/// rows are never read, and the next publish continues deleting them.
+/// rows are never read. The next publish deletes more of them.
 fn drop_receipts<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,

@@ -141,8 +141,8 @@ pub(crate) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), 
 }
 
 /// Resolves the start of a subscription that partition 0 created at the time `start.at`. If the
-/// definition arrives late, `latest` becomes that time, so as not to skip the messages published
-/// since. Otherwise `latest` is kept, because the shards' clocks differ and a time is less exact.
+/// subscription arrives here late, `latest` becomes that time, so that messages published since are
+/// not skipped. Otherwise `latest` is kept: shards' clocks differ, so a time is less exact.
 pub(crate) fn resolve_relayed_start<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

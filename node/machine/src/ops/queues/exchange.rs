@@ -58,8 +58,8 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
     Ok(Reply::Done)
 }
 
-/// Changes an exchange's alternate and labels. Its other settings cannot change, because they
-/// determine where its bindings are stored.
+/// Changes an exchange's alternate exchange and labels. The other settings cannot change, because
+/// they determine where the exchange's bindings are stored.
 fn update_exchange<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -199,8 +199,9 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             .iter()
             .try_for_each(|(prefix, count)| counts::increment(tx, prefix, *count))?;
     }
-    // Repeating a binding adds the caller to its owners, whose permissions keep it working, so that
-    // an application can switch to another user. Before version 6, it replaces the owner.
+    // Repeating a binding adds the caller to the binding's owners. Any owner's permissions keep the
+    // binding working, so an application can switch to another user. Before version 6, the caller
+    // replaces the owner.
     let owner = owner::with_earlier_owners(
         tx,
         &command.namespace,
@@ -218,8 +219,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     Ok(Reply::Done)
 }
 
-/// Finds the same binding without labels, if it was created before version 6, when labels were not
-/// stored. Returns the key of its row.
+/// Finds an unlabelled copy of this binding from before version 6, and returns the key of its row.
+/// Those versions did not store labels.
 fn find_unlabelled_binding<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
@@ -250,8 +251,8 @@ fn charge_topology_bytes<S: Store>(
     }
     let bytes = TOPOLOGY_OVERHEAD_BYTES + encoded as u64;
     let counts = tx.namespace(namespace)?;
-    // Count only the bytes of exchanges and bindings. Messages that wait for this binding may fill
-    // the quota, and must not prevent its creation.
+    // Check only the bytes of exchanges and bindings against the quota. Messages that wait for this
+    // binding may have filled the quota, and must not prevent the binding's creation.
     quotas::check(
         "bytes",
         counts.topology_bytes + bytes,

@@ -157,8 +157,8 @@ fn sweep_garbage_item<S: Store>(
         }
     };
     for range in ranges {
-        // Raft entries before version 6 did not read these tables, and their cost must not change.
-        // So the check that one is empty is not charged to the work budget.
+        // Skip an empty table without charging the lookup to the work budget. Raft entries before
+        // version 6 did not read these tables, and their cost must not change.
         if range[0] >= Table::SubOptions as u8
             && tx
                 .rows
@@ -227,8 +227,8 @@ fn sweep_range<S: Store>(
     Ok(true)
 }
 
-/// Removes the timer of a range of messages. Deleting the queue's keys by prefix misses it, because
-/// its key does not start with the queue. It is already gone if it has fired.
+/// Removes the timer of a range of messages, unless it has already fired. The timer's key does not
+/// start with the queue's id, so deleting the queue's rows by prefix misses it.
 fn delete_range_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

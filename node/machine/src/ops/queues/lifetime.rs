@@ -135,15 +135,15 @@ pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) ->
 }
 
 /// Deletes an unused auto-delete queue, or updates when the queue expires. Call after the queue was
-/// renewed or its consumers changed. `had_consumer` is set if the consumer that changed was keeping
-/// the queue in use.
+/// renewed or its consumers changed. `had_consumer` means that the changed consumer had been
+/// keeping the queue in use.
 pub(crate) fn update_lifetime<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     had_consumer: bool,
 ) -> Result<(), StoreError> {
-    // Replicas must agree on a Raft entry's cost, so one of an older version must not read more
-    // rows than older builds did.
+    // Return before any read if the Raft entry has an older version. Replicas must agree on an
+    // entry's cost, so it must not read more rows than older builds did.
     if tx.version < crate::versions::EXCHANGES {
         return Ok(());
     }

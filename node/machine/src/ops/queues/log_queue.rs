@@ -143,8 +143,8 @@ pub(crate) fn configure<S: Store>(
     compact::schedule(tx, id, tx.now_ms)
 }
 
-/// After a data loss, makes a log partition's offsets skip ahead as its positions do, because
-/// consumer groups may still hold the lost offsets.
+/// After a data loss, makes a log partition's offsets skip ahead by as much as its positions do.
+/// Consumer groups may still hold the lost offsets, so those must not be reused.
 pub(crate) fn skip_lost_offsets<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

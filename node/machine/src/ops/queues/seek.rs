@@ -91,9 +91,9 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     Ok(Reply::Done)
 }
 
-/// Returns a subscription's ranges of leased messages, which a purge keeps. They must all be
-/// carried over in this Raft entry, because their holders may settle them at any time. So their
-/// cost is subtracted from the budget `left`, and the purge is refused if that runs out.
+/// Returns a subscription's ranges of leased messages, which a purge keeps. Consumers may settle
+/// them at any time, so this Raft entry must carry over all of them. The cost is subtracted from
+/// the budget `left`, and the purge is refused if the budget runs out.
 fn leased_ranges<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

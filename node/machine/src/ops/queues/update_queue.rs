@@ -50,8 +50,8 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     }
     let has_other_routes = routes::set(tx, id, &command.namespace, &command.name, &command.routes)?;
     if before.retain != queue.retain {
-        // Delete the messages that the old retention no longer keeps, so that wider limits do not
-        // bring them back.
+        // First delete the messages that the old retention settings no longer keep. Otherwise wider
+        // limits would make those messages visible again.
         garbage::sweep_unneeded(tx, id)?;
     }
     rules::record_schema_use(tx, id.namespace, &queue)?;

@@ -26,8 +26,8 @@ pub(crate) struct Copies {
     all: Vec<RoutedMessage>,
     /// The batch's bytes as a slice of the Raft entry, if the messages come straight from one.
     batch: Bytes,
-    /// The messages' lengths, as long as `batch` is compressed. The decoded messages in `all` then
-    /// lack their bodies.
+    /// The messages' lengths. Set only while `batch` is compressed, in which case the decoded
+    /// messages in `all` lack their bodies.
     compressed: Option<Vec<u32>>,
     producer: u64,
     is_dead_letter: bool,
@@ -277,8 +277,8 @@ impl Copies {
             .map_or_else(plain, |lengths| lengths[number as usize])
     }
 
-    /// Roughly how many bytes it adds to the namespace's usage to store the messages until later
-    /// Raft entries finish the fan-out.
+    /// Roughly how many bytes the messages add to the namespace's usage if they are stored until
+    /// later Raft entries finish the fan-out.
     pub(crate) fn unshared_bytes(&self) -> u64 {
         let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
         self.compressed
@@ -304,8 +304,8 @@ impl Copies {
         Ok(self.staged)
     }
 
-    /// Drops this batch's references to its reference-counted rows, so that only the target queues
-    /// and the pending copies keep those rows alive.
+    /// Drops this batch's references to its reference-counted rows. Afterwards only the target
+    /// queues and the pending copies keep those rows alive.
     pub(crate) fn release<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let staged = Some(self.staged).filter(|id| *id != 0);
         self.shared_body_ids()
@@ -320,8 +320,8 @@ impl Copies {
     }
 }
 
-/// Moves a message's body into a reference-counted row, so that it is stored only once, if it is
-/// large and goes to several queues.
+/// If a message's body is large and goes to several queues, moves it into a reference-counted row
+/// so that it is stored only once.
 fn share_body<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

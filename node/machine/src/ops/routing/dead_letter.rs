@@ -131,9 +131,9 @@ fn unvisited_targets(queues: impl IntoIterator<Item = String>, visited: &[String
         .collect()
 }
 
-/// Whether dead letters with other routing keys or headers might be routable although this one is
-/// blocked for the reason `why`. An exchange without bindings or an alternate blocks them all, so
-/// they stay in one outbox and keep their order.
+/// One dead letter is blocked for the reason `why`. Returns whether dead letters with other routing
+/// keys or headers might still be routable. If the exchange has neither bindings nor an alternate,
+/// all dead letters are blocked, so they stay in one outbox and keep their order.
 fn may_route_other_classes<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -243,8 +243,8 @@ fn build_dead_letter<S: Store>(
     // Ignore the death history if a client has republished the message.
     let earlier = message.values(DEATH_HEADER).filter(|_| of.were_forwarded);
     let mut deaths: Vec<Death<'_>> = earlier.filter_map(|value| Death::parse(value)).collect();
-    // Forward rules do not check the dead-letter history, so one may have sent the message back to
-    // this queue.
+    // Detect a cycle here too. A forward rule may have sent the message back to this queue, because
+    // forward rules do not check the dead-letter history.
     let parked = ForwardOn::Parked.as_word();
     let is_rejected = reason == parked || message.values("forwarded-on").any(|on| on == parked);
     if !is_rejected && queues_since_rejection(&deaths).any(|visited| visited == queue) {
@@ -282,8 +282,8 @@ fn build_dead_letter<S: Store>(
         return Err("it came through too many queues");
     }
     let mut copy = copy_with_death_headers(message, to, routing_key, &deaths);
-    // Truncate long routing keys. Exchanges refuse them, so this dead letter would block those
-    // behind it, whatever the bindings are.
+    // Truncate long routing keys. Exchanges refuse such keys whatever their bindings are, so this
+    // dead letter would block the ones behind it forever.
     for header in copy
         .headers
         .iter_mut()

@@ -20,8 +20,8 @@ use crate::tables::row::{self, Class, Outbox, Target, Unsent};
 use crate::tables::{Blocked, QueueId, key};
 use crate::tx::Tx;
 
-/// The maximum target queues listed in one row of an unfinished fan-out. It is small because each
-/// Raft entry that serves some of them rewrites the row.
+/// The maximum target queues listed in one row of an unfinished fan-out. The limit is small because
+/// the row is rewritten by each Raft entry that serves some of those queues.
 const TARGETS_PER_ROW: usize = 64;
 
 /// Identifies the outbox that holds a namespace's unfinished fan-outs of publishes. The result is a
@@ -115,8 +115,9 @@ pub(crate) fn resume<S: Store>(
         match DeadRoutes::of(tx, of.namespace, copy) {
             Ok(routes) if routes.working.iter().any(|(queue, _)| *queue == of.only) => {}
             Ok(routes) if routes.stopped.contains(&of.only) => {
-                // Move this blocked dead letter to a separate outbox, because those with other
-                // routing keys may still reach the queue through working bindings.
+                // Move this blocked dead letter to a separate outbox. Dead letters with other
+                // routing keys may still reach the queue through working bindings, and should not
+                // wait for it.
                 return Ok(match of.class {
                     None => {
                         Sent::Aside(Blocked::NotPermitted, classes::class_by_routing_keys(copy))
@@ -124,8 +125,8 @@ pub(crate) fn resume<S: Store>(
                     Some(_) => Sent::Blocked(Blocked::NotPermitted),
                 });
             }
-            // No binding leads to this queue now. The queues of the working bindings already got
-            // the dead letter.
+            // No binding leads to this queue any more, so drop its copy. The queues with working
+            // bindings already got the dead letter.
             Ok(_) | Err(Stop::Refused(Refusal::UnknownExchange(_))) => {
                 return Ok(Sent::Dropped("its binding was removed"));
             }
@@ -133,8 +134,9 @@ pub(crate) fn resume<S: Store>(
             Err(Stop::Store(error)) => return Err(error),
         }
     }
-    // For a publish, look up the target queue by id, because a recreated queue has no bindings and
-    // must not get the message. Dead letters go by name, so it does get those.
+    // For a publish, look up the target queue by id: a recreated queue has no bindings, and must
+    // not get the message. For a dead letter, look it up by name, so a recreated queue does get the
+    // copy.
     let id = match of.is_published() {
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
         false => find_queue(&tx.rows, of.namespace, &of.only)?,
@@ -144,8 +146,8 @@ pub(crate) fn resume<S: Store>(
     })
 }
 
-/// Stores routed messages in one target queue. Those that it cannot accept move to an outbox for
-/// that queue, to be retried.
+/// Stores routed messages in one target queue. Messages that the queue cannot accept now move to
+/// its outbox, to be retried.
 pub(crate) fn store_or_move_to_outbox<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,

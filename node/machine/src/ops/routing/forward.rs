@@ -34,8 +34,8 @@ pub(crate) enum Sent {
     HandedOn,
     /// The copy is blocked for now, and may succeed later.
     Blocked(Blocked),
-    /// The copy is blocked, and must wait in a separate outbox for copies with the same routing
-    /// keys and headers (its class). That outbox may already exist.
+    /// The copy is blocked, and must wait in a separate outbox for its class. A class is a group of
+    /// copies with the same routing keys and headers. The outbox may already exist.
     Aside(Blocked, Class),
     /// The copy is dropped for this reason.
     Dropped(&'static str),
@@ -105,8 +105,8 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     delete_kept_bodies(tx, until)
 }
 
-/// Moves the messages that await forwarding from `tx` to `fresh`. They are sorted, so that their
-/// order does not depend on the order in which commands gave up on them.
+/// Moves the messages that await forwarding from `tx` to `fresh`, and sorts them. The result does
+/// not depend on the order in which commands gave up on the messages.
 fn collect_unsent<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
     let mut noted = std::mem::take(&mut tx.unsent);
     noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
@@ -153,8 +153,8 @@ fn store_remaining_unsent<S: Store>(
     Ok(())
 }
 
-/// Deletes the bodies of deleted messages that were kept only to be forwarded, once no message
-/// awaits forwarding.
+/// Once no message awaits forwarding, deletes the message bodies that were kept only for
+/// forwarding.
 fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     if oldest_unsent_row(&tx.rows)?.is_some() {
         return Ok(());
@@ -205,8 +205,8 @@ impl Copier {
         }
         while sent < count && (is_first && sent == 0 || tx.rows.touched() < until) {
             match self.send(tx, of, sent, None, false)? {
-                // The copy is blocked. Add it to its target's ordinary outbox, from which the next
-                // Raft entry moves it to a separate one for its routing keys and headers.
+                // The copy is blocked. Add it to the ordinary outbox for its target. The next Raft
+                // entry moves the copy to a separate outbox for its routing keys and headers.
                 Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
                     return outbox::push(tx, of.clone().skip_first(sent), Blocked::Unspecified)
                         .map(|()| count);

@@ -41,8 +41,8 @@ pub(crate) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
     Ok(())
 }
 
-/// Retries the blocked copies in an outbox in order: tries at least one, and stops at the first
-/// that is still blocked. One that is blocked only by its own content, such as its routing key,
+/// Retries the blocked copies in an outbox in order. Tries at least one, and stops at the first
+/// that is still blocked. A copy that is blocked only by its own content, such as its routing key,
 /// moves to a separate outbox instead.
 fn drain<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -94,9 +94,9 @@ fn drain<S: Store>(
     Ok(blocked)
 }
 
-/// Returns whether the pending copies were discarded by a purge or deletion of their source queue,
-/// and the user who now owns their forward rule. That user can stand in for a deleted owner, whose
-/// copies would otherwise wait forever.
+/// Returns whether the pending copies were discarded because their source was purged or deleted.
+/// Also returns the current owner of their forward rule. If the original owner was deleted, the
+/// current one stands in, so that the copies do not wait forever.
 fn purge_status_and_owner<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -119,8 +119,8 @@ fn purge_status_and_owner<S: Store>(
         Err(Stop::Refused(_)) => return Ok((true, None)),
         Err(Stop::Store(error)) => return Err(error),
     };
-    // If the forward rule now has another target, its owner has not authorized copies to the old
-    // target.
+    // Return no owner if the forward rule now has another target. The current owner has not
+    // authorized copies to the old target.
     Ok((
         is_purged,
         rule.filter(|rule| rule.rules.to(of.on()) == of.to)

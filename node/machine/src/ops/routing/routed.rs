@@ -299,8 +299,8 @@ impl Batch {
         Ok(positions)
     }
 
-    /// Leaves it to later Raft entries to store the routed messages in these queues. A queue for
-    /// which earlier copies are still blocked refuses the new ones.
+    /// Defers storing the routed messages in these queues to later Raft entries. A queue refuses
+    /// the new messages if earlier copies for it are still blocked.
     fn defer<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,

@@ -21,9 +21,9 @@ use crate::workflows::outcomes::{self, Report};
 use crate::workflows::settings::Limits;
 use crate::workflows::{cleanup, end, sub_of};
 
-/// The hard limit on a workflow journal, as a multiple of its configured limit. Workers park a run
-/// at the configured limit, but must still record its unfinished steps and its compensation, so
-/// this only stops a misbehaving worker. Only entries written by workers count, because step
+/// The hard limit on a workflow journal, as a multiple of its configured limit. It only stops a
+/// misbehaving worker. A correct worker parks the run at the configured limit, but must still
+/// record unfinished steps and compensation. Only entries written by workers count, because step
 /// outcomes and relayed signals cannot be refused.
 const OVERRUN_FACTOR: u64 = 4;
 const OVERRUN_ENTRIES: u64 = 1024;
@@ -203,8 +203,8 @@ fn apply_next_state<S: Store>(
             };
             Some((Outcome::Release, delay_ms))
         }
-        // Do not park a workflow run that has a cancel or resume which the worker has not seen:
-        // arriving a moment later, that request would have unparked it.
+        // Do not park a workflow run if the worker has not seen its latest cancel or resume. Had
+        // that request arrived a moment later, it would have unparked the run.
         Then::Park | Then::Retry if has_unseen_command => Some((Outcome::Release, 0)),
         // A cancel that was already confirmed wins over completion. Release the workflow run, so
         // that the next worker undoes its steps.

@@ -28,8 +28,9 @@ use crate::workflows::settings::Limits;
 use crate::workflows::{cleanup, end, outcomes, state, sub_of};
 use crate::{lookup, quotas};
 
-/// The bytes by which workflow steps may exceed the byte quota. Journals are not counted against
-/// them, because a journal is freed only after its run has finished, which needs those steps.
+/// The bytes by which workflow steps may exceed the byte quota. The allowance includes the size of
+/// all journals. A journal is freed only after its run finishes, so journals must not block the
+/// steps that runs need to finish.
 pub(in crate::ops) fn step_quota_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -39,9 +40,9 @@ pub(in crate::ops) fn step_quota_allowance<S: Store>(
     Ok(counts.quotas().bytes.saturating_add(beyond))
 }
 
-/// Checks the byte quota for messages that are relayed to another partition. A small workflow
-/// signal, a cancel or a resume may use part of the reserve for workflow steps, because it may end
-/// a run and so free space.
+/// Checks the byte quota for messages that are relayed to another partition. A small signal, cancel
+/// or resume may use part of the quota reserve for workflow steps. Such a message may end a
+/// workflow run, and so free space.
 pub(in crate::ops) fn check_outbound_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -59,9 +60,9 @@ pub(in crate::ops) fn check_outbound_quota<S: Store>(
     )?)
 }
 
-/// The bytes by which a relayed message may exceed the byte quota. Workflow journals are freed only
-/// after their runs finish, and those runs may be waiting for messages behind this one. Starts and
-/// signals add to the journals, so their allowance is bounded.
+/// The bytes by which a relayed message may exceed the byte quota. Workflow journals must not block
+/// relaying: a journal is freed only after its run finishes, and the run may be waiting for a later
+/// relayed message. Starts and signals grow the journals, so their allowance is capped.
 pub(in crate::ops) fn relayed_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -302,8 +303,8 @@ fn store_late_signal<S: Store>(
     journal.save(tx)
 }
 
-/// Stores a relayed signal for an unknown workflow run. Such signals share the journal of a
-/// placeholder run that has already failed, so that they are listed, forwarded and expired like
+/// Stores a relayed signal for an unknown workflow run. All such signals go into the journal of one
+/// placeholder run, which is marked as failed. They are then listed, forwarded and expired like
 /// other unread signals.
 fn store_stray_signal<S: Store>(
     tx: &mut Tx<'_, S>,

@@ -76,8 +76,8 @@ pub(crate) fn all_garbage_ids(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(13).queue(id)
 }
 
-/// The key of a row of deferred work for retention by key. It lists messages that a newer one of
-/// the same key has superseded, but that their chunks still count as the latest.
+/// The key of a row of deferred work for latest-per-key retention. The row lists superseded
+/// messages that have yet to be subtracted from their chunks' counts of latest messages.
 pub(crate) fn garbage_superseded(id: QueueId, first_position: u64) -> Key {
     super::garbage_chunks(id).u64(first_position)
 }
@@ -98,8 +98,8 @@ pub(crate) fn forward(id: SubId) -> Key {
     Key::table(Table::Forward).sub(id)
 }
 
-/// The key of a row of messages that are waiting to be forwarded. `number` is the sequence number
-/// of the row's first message, counted from the oldest waiting message.
+/// The key of a row of messages that are waiting to be forwarded. Waiting messages are numbered
+/// consecutively, oldest first. `number` belongs to the row's first message.
 pub(crate) fn unsent(number: u64) -> Key {
     all_unsent().u64(number)
 }
@@ -109,8 +109,8 @@ pub(crate) fn all_unsent() -> Key {
     Key::table(Table::Garbage).u8(14)
 }
 
-/// The key of the marker for a body row that outlives its deleted chunk, because its messages may
-/// still have to be forwarded.
+/// The key of the marker for a body row whose chunk is deleted. The body row is kept because its
+/// messages may still have to be forwarded.
 pub(crate) fn garbage_body(id: QueueId, first_position: u64) -> Key {
     garbage_bodies(id).u64(first_position)
 }

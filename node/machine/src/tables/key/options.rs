@@ -1,5 +1,5 @@
-//! Row keys for a subscription's options, and for the per-tenant counters, rate limit buckets and
-//! message statuses that depend on them.
+//! Row keys for a subscription's options, and for the state that those options need: per-tenant
+//! counters, rate limit buckets and message statuses.
 
 use super::{Due, Key, SubId, Table};
 use crate::store::StoreError;

@@ -3,8 +3,9 @@
 
 use super::{Key, SubId, Table};
 
-/// An index key stores a base value minus the priority. This is the base for suspected poison
-/// messages. Other messages use 255, so the two groups sort in separate ranges.
+/// The base value for suspected poison messages in the index of ready messages. An index key stores
+/// its base minus the priority. Other messages use the base 255, so the two groups sort in separate
+/// ranges.
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {

@@ -64,8 +64,9 @@ pub(crate) fn all_passed(namespace: u32) -> Key {
     Key::table(Table::Passed).u32(namespace)
 }
 
-/// The key of the row with the relay number below which a source partition has deleted all its
-/// relayed batches, and so will not resend them. Also the prefix of that source's [`passed`] keys.
+/// The key of the row with a source partition's floor: the relay number below which it has deleted
+/// all its batches. The source will not resend those batches. This is also the prefix of that
+/// source's [`passed`] keys.
 pub(crate) fn passed_floor(namespace: u32, source: u32) -> Key {
     all_passed(namespace).u32(source)
 }
