@@ -34,7 +34,8 @@ pub struct Unsent {
     pub(crate) bytes: u64,
     /// Messages that an exchange has already routed, and the queue that still needs them.
     pub(crate) routed: Option<(Vec<message::Message>, String)>,
-    /// Set if the first attempt to store the copy failed: the name of the queue that rejected it.
+    /// The name of the target queue, if the copy could not be stored at once and waits in an outbox
+    /// for that queue.
     pub(crate) only: Option<String>,
     /// Whether the routed messages must be stored one at a time. That is needed when a message's
     /// body is shared between target queues.

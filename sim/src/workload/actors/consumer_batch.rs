@@ -15,8 +15,8 @@ use crate::workload::operations::{Consumer, Delivery, ack, extend, release, retr
 use crate::workload::plan::{Mix, QueuePlan};
 use crate::workload::settle::{await_batched, is_outcome_known};
 
-/// To test late acknowledgements, a consumer waits until its lease has expired. It does so only for
-/// leases up to this long.
+/// To test late acknowledgements, a consumer waits until its lease has expired. It does so only if
+/// the lease has at most this long left.
 const LATE_MAX: Duration = Duration::from_secs(8);
 /// How many unsettled deliveries to keep. Further ones are dropped.
 const KEPT_MAX: usize = 32;
