@@ -93,8 +93,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
             (19 | 20, _) => {}
-            // The real state machine may keep background work for a consumer that has ended. That
-            // work still makes a tick due.
+            // The machine may keep work for a consumer that has ended. That work makes a tick due.
             (1 | 2 | 8 | 9 | 10 | 14..=18, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
             // The model itself tracks the other background work: scans, detaches, assignments.
