@@ -96,9 +96,9 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
     }))
 }
 
-/// Calls `wake`, and polls the tasks that it wakes on this thread while `is_idle` holds. Tasks that
-/// have ever blocked are left to Tokio. Meant for threads outside the runtime, where a normal
-/// wake-up would unpark two Tokio workers.
+/// Calls `wake`, then polls the woken tasks on this thread for as long as `is_idle` holds. Tasks
+/// that have ever blocked are left to Tokio. Use this on threads outside the runtime: a normal
+/// wake-up from there would unpark two Tokio workers.
 pub fn lend_thread(wake: impl FnOnce(), is_idle: impl Fn() -> bool) {
     run_chain(Accepts::NonBlocking, wake, is_idle);
 }
@@ -121,12 +121,13 @@ impl Drop for Blocking {
     }
 }
 
-/// Calls `start`, then polls on this thread the tasks that it wakes, and those that they wake.
+/// Calls `start`, then polls on this thread the tasks that `start` woke, and any tasks that those
+/// wake in turn.
 fn run_chain(accepts: Accepts, start: impl FnOnce(), may_continue: impl Fn() -> bool) {
     CHAIN.with_borrow_mut(|chain| chain.accepts = accepts);
     start();
-    // On a worker the chain shares one task's cooperative budget. Once that is spent, Tokio's
-    // resources return `Pending`.
+    // On a Tokio worker, all tasks of the chain share one task's cooperative budget. Stop once the
+    // budget is spent, because Tokio's resources would only return `Pending`.
     for _ in (0..POLLS_MAX).take_while(|_| may_continue() && coop::has_budget_remaining()) {
         let Some(task) = pop_ready_task() else { break };
         let _entered = matches!(accepts, Accepts::NonBlocking).then(|| task.runtime.enter());
@@ -183,15 +184,16 @@ impl Drop for Owner {
         let future = slot.future.take();
         drop(slot);
         drop(future);
-        // A poll on another thread must end before the runtime shuts its timers down.
+        // Wait for any poll on another thread to end. The runtime may be shutting down, and must
+        // not stop its timers during that poll.
         drop(self.0.polling.lock());
     }
 }
 
 impl Task {
     fn poll(self: &Arc<Self>) {
-        // Use a swap, not a store: a waker that finds the flag set schedules nothing, so this poll
-        // must see that waker's writes.
+        // Clear the flag with a swap, not a store, so that this poll sees the writes of earlier
+        // wakers. A waker that finds the flag already set schedules no further poll.
         self.is_scheduled.swap(false, Ordering::AcqRel);
         let mut slot = self.slot.lock();
         let Some(mut future) = slot.future.take() else {

@@ -141,8 +141,8 @@ async fn task_woken_during_its_poll_on_another_thread_is_polled_again() {
     let waker = told.recv().await.unwrap();
     spawn(async move {
         waker.wake();
-        // Yield to the task that was just woken, so that this thread tries to poll it while its
-        // first poll is still blocked on the other thread.
+        // Wake the other task and yield. This thread then tries to poll that task while the task's
+        // first poll is still blocked on another thread.
         poll_fn(|cx| Poll::Ready(cx.waker().clone())).await.wake();
         futures::pending!();
         resume.send(()).unwrap();

@@ -39,8 +39,9 @@ pub struct Addresses {
     /// This node's id and addresses.
     own: (u64, Place),
     claims: Mutex<BTreeMap<u64, Place>>,
-    /// Each moved member's recorded and actual addresses. The actual addresses apply only until the
-    /// member's record changes, because the record is then the newer source.
+    /// For each member that has moved: its addresses in the membership, and its actual addresses.
+    /// The actual addresses are used only while the membership still has the old ones. Any later
+    /// change to the membership record is newer, and wins.
     moved: Mutex<BTreeMap<u64, (Place, Place)>>,
 }
 

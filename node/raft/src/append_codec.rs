@@ -18,8 +18,8 @@ use crate::peers::PEER_MESSAGE_BYTES_MAX;
 
 /// The RPC's route.
 pub(crate) const PATH: &str = "/quorate.peer.v1.Peer/Append";
-/// The smallest buffer that is shared instead of copied. Giving a shorter one its own frame would
-/// cost an extra system call.
+/// Buffers of at least this size are shared instead of copied. A shared buffer is sent as its own
+/// HTTP/2 frame, and the extra system call does not pay off for a smaller one.
 const SHARED_BYTES_MIN: usize = 16 * 1024;
 /// The size of gRPC's message prefix: a compression flag and a length.
 const PREFIX_BYTES: usize = 5;
@@ -50,6 +50,7 @@ fn encode_request(mut request: wire::AppendRequest, out: &mut Pieces) {
     out.tail.put_u8(0);
     out.tail
         .put_u32(u32::try_from(request.encoded_len()).unwrap_or(u32::MAX));
+    // Encode the entries by hand after the other fields, so that their payloads need not be copied.
     // Protobuf allows fields in any order.
     let entries = std::mem::take(&mut request.entries);
     request.encode_raw(&mut out.tail);

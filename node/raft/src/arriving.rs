@@ -33,7 +33,7 @@ impl Digest {
     }
 }
 
-/// Identifies one stream of chunks. An abandoned stream may still deliver chunks, which must be
+/// Identifies one stream of snapshot chunks, so that late chunks from an abandoned stream can be
 /// ignored.
 #[derive(Default)]
 pub(crate) struct Ticket(Arc<()>);

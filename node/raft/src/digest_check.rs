@@ -30,8 +30,8 @@ const CHECKPOINT_INTERVAL: u64 = 64;
 const CHECKPOINTS_MAX: usize = 256;
 /// How long to wait for a majority to agree on a digest.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a [`Dispute`] over a digest stays open. A mismatch that persists is then detected
-/// again.
+/// How long a [`Dispute`] over a digest stays open. If the replicas still differ afterwards, the
+/// next comparison opens a new dispute.
 const DISPUTE_TTL: Duration = Duration::from_secs(10);
 
 type Digest = [u8; 16];
@@ -63,7 +63,8 @@ pub(crate) fn from_wire(checkpoint: Option<&wire::Checkpoint>) -> Option<Checkpo
     })
 }
 
-/// The state's current index and digest; `None` if the read fails, which the store reports itself.
+/// The state's current index and digest. `None` if the read fails; the store reports that error
+/// itself.
 pub(crate) fn current_checkpoint(state: &State) -> Option<Checkpoint> {
     let reader = state.read();
     let index = reader.applied().last?.index;
@@ -127,8 +128,8 @@ impl Checkpoints {
         there.or_else(|| self.newest())
     }
 
-    /// Returns a fatal error if this replica's digest differs from `theirs`. The current digest,
-    /// `now`, is compared only while the state is still at the index of `theirs`.
+    /// Returns a fatal error if this replica's digest at the index of `theirs` is different. `now`
+    /// is the state's current index and digest, and is used only if it is at that same index.
     pub(crate) fn check_divergence(
         &self,
         theirs: Checkpoint,
@@ -161,8 +162,8 @@ struct Findings {
     /// The latest checkpoint at which each other replica's digest matched.
     agreed: BTreeMap<u64, u64>,
     dispute: Option<Dispute>,
-    /// The state's index and digest when a checkpoint was last requested from the followers. If
-    /// they have not changed since, the shard is idle.
+    /// The state's index and digest when a checkpoint was last requested from the followers. The
+    /// shard counts as idle if the state is still at this index and digest.
     previous: Option<Checkpoint>,
 }
 
@@ -185,8 +186,9 @@ impl Comparison {
         }
     }
 
-    /// The checkpoint to request from the followers. `now` is the state's current index and digest,
-    /// which becomes a checkpoint if it has not changed since the previous call.
+    /// The checkpoint to request from the followers. `now` is the state's current index and digest.
+    /// If `now` is the same as in the previous call, the shard is idle and `now` becomes a
+    /// checkpoint.
     pub(crate) fn checkpoint_to_request(&self, now: Option<Checkpoint>) -> Option<Checkpoint> {
         let mut found = self.found.lock();
         if let Some(dispute) = &found.dispute {
@@ -199,8 +201,8 @@ impl Comparison {
         self.mine.newest()
     }
 
-    /// If `node` was found to have diverged, the checkpoint with the correct digest. Receiving it
-    /// makes that node stop.
+    /// If `node` was found to have diverged, returns the checkpoint with the correct digest. The
+    /// diverged node stops when it receives this checkpoint.
     pub(crate) fn verdict_on(&self, node: u64) -> Option<Checkpoint> {
         let found = self.found.lock();
         let dispute = found.dispute.as_ref()?;

@@ -33,8 +33,8 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for relaying a command to another shard grows by one second per this many bytes,
 /// since the link may be slow.
 const RELAY_BYTES_PER_SECOND: usize = 32 << 10;
-/// The size at which the connection cache is cleared. Addresses change over time, so it would
-/// otherwise keep growing.
+/// The connection cache is cleared when it has this many entries. Node addresses change over time,
+/// so the cache would otherwise keep growing.
 const LINKS_MAX: usize = 256;
 
 /// Connections to other nodes, by peer address.
@@ -162,7 +162,7 @@ impl Links {
     }
 
     /// Streams a shard's part of a backup. Uses a separate connection, so that the transfer does
-    /// not delay reports.
+    /// not delay the node's status reports.
     pub async fn backup(
         &self,
         addr: &str,

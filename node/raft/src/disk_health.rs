@@ -32,15 +32,15 @@ struct Progress {
     chores: u64,
     /// When pending writes stopped making progress.
     since: Option<Instant>,
-    /// When the Raft core last failed to answer a leader in time. The core also blocks on the disk,
-    /// to persist a vote or truncate the log.
+    /// When the Raft core last failed to answer a leader in time. A late answer may mean a stalled
+    /// disk, because the core waits for the disk to persist a vote or truncate the log.
     unanswered: Option<Instant>,
 }
 
 impl Progress {
-    /// Restarts the stall timer if the log has created a segment or written a summary since the
-    /// last check. An append may wait for several such writes, and each shows that the disk is not
-    /// hung.
+    /// Restarts the stall timer if the log has created a segment or written a segment summary since
+    /// the last check. An append may wait behind several such writes, but each completed one shows
+    /// that the disk is not hung.
     fn record_housekeeping(&mut self, chores: u64) {
         if std::mem::replace(&mut self.chores, chores) != chores {
             self.since = None;

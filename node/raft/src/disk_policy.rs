@@ -32,8 +32,8 @@ pub struct Report {
     /// How far the node's wall clock is ahead of the leader's, in milliseconds. Network delay
     /// lowers this value.
     pub ahead_ms: i64,
-    /// The node's last log index. Without this field, a new leader would learn the index only from
-    /// the followers that it sends entries to.
+    /// The node's last log index. A new leader needs it for paused followers: it sends them no
+    /// entries, and so has no other way to learn where their logs end.
     pub last_index: u64,
 }
 
@@ -44,8 +44,8 @@ pub enum Level {
     Short,
     /// Free space is close to the reserve, so a leader tries to hand over.
     Low,
-    /// Enough space to keep leading, but not to take over from a `Low` leader, whose free space may
-    /// rise to this level a moment later.
+    /// Enough space to keep leading, but not to take over from a `Low` leader. That leader's own
+    /// free space may rise to this level a moment later, so a handover would gain nothing.
     Fair,
     /// Enough space to lead, and to take over from a leader that is low on space.
     Roomy,
@@ -103,8 +103,8 @@ pub struct Voters<'a> {
     pub is_new: bool,
     /// A log counts as stalled after this long without progress.
     pub stall_after: Duration,
-    /// Set while all writes are blocked because the leader's write buffer is full. The value is the
-    /// stall threshold that the leader's disk has exceeded.
+    /// Set while all writes are blocked because the leader's write buffer is full and its disk has
+    /// stalled. The value is how long the disk had to stall to count as blocking.
     pub blocked: Option<Duration>,
 }
 
@@ -138,10 +138,11 @@ impl Voters<'_> {
         Ok(())
     }
 
-    /// The nearly full followers to which replication is paused: those that no majority needs. If
-    /// not all can be paused, the first choice is a follower whose missing entries would not fit
-    /// anyway, then one that is `already` paused, then the one with the least free space. `fits`
-    /// returns whether a follower has space for all its missing entries.
+    /// Chooses the nearly full followers to which replication is paused. Enough voters for a
+    /// majority must stay unpaused. If not all can be paused, the order of preference is: a
+    /// follower whose missing entries would not fit anyway, one that is `already` paused, the one
+    /// with the least free space. `fits` returns whether a follower has space for all its missing
+    /// entries.
     pub fn followers_to_pause(
         &self,
         already: &BTreeSet<u64>,
@@ -176,9 +177,10 @@ impl Voters<'_> {
         spared
     }
 
-    /// The node to hand over to, if this leader is unfit and another voter is healthier. To prevent
-    /// flapping, that voter must be two free-space levels higher, unless the leader is stalled or
-    /// drained. `matched` returns a voter's match index, and `last` is the leader's last index.
+    /// The voter to hand leadership to, if this leader is unfit and another voter is healthier. To
+    /// prevent flapping, the successor must be two free-space levels above the leader, unless the
+    /// leader is stalled or drained. `matched` returns a voter's match index, and `last` is the
+    /// leader's last index.
     pub fn successor(&self, matched: impl Fn(u64) -> Option<u64>, last: u64) -> Option<u64> {
         let own = self.reports.get(&self.leader)?;
         let stands_still = own.is_stalled(self.stall_after) || self.blocked.is_some();
@@ -192,8 +194,8 @@ impl Voters<'_> {
             true => other.level() > Level::Short,
             false => other.level() as u8 >= own.level() as u8 + 2,
         };
-        // Skip voters whose disks have stalled as long as this leader's: they would block writes
-        // too.
+        // Skip voters whose disks have stalled as long as this leader's. As the leader, such a
+        // voter would block writes too.
         let too_long = self
             .blocked
             .map_or(self.stall_after, |after| after.min(self.stall_after));

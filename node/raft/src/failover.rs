@@ -28,14 +28,15 @@ use crate::types::Vote;
 /// The timeout of a connection attempt. A host that exceeds it counts as unreachable, not as
 /// refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The reconnect delay if the host was unreachable or the connection was short-lived. A connection
-/// counts as short-lived if it lasted no longer than this delay.
+/// The reconnect delay if the leader's host was unreachable, or if the last connection lasted no
+/// longer than this delay.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(5);
-/// The reconnect delay after a longer-lived connection breaks. A dying process closes its sockets
-/// one by one, so its listener may accept once more.
+/// The reconnect delay after an established connection to the leader breaks. A dying process closes
+/// its sockets one by one, so an immediate reconnect might still be accepted.
 const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
-/// The longest reconnect delay for an unreachable or unresolvable host. Neither failure shows that
-/// the leader's process has exited, and each attempt costs a lookup and a connection.
+/// The longest reconnect delay while the leader's host is unreachable or its name does not resolve.
+/// Retries back off to this delay, because such failures do not show that the leader's process has
+/// exited, and each attempt costs a DNS lookup and a connection.
 const UNREACHABLE_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// How often to look up the leader's address while the members are unknown.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(50);
@@ -76,8 +77,8 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
             changed = leadership.changed() => if changed.is_err() { return },
             () = gone => {
                 tracing::warn!("the leader process (id {}) is down", led.leader.unwrap_or(0));
-                // A full, stalled or drained node gives the others time to win. It drops the
-                // leader's lease first, because the others may need its vote.
+                // A full, stalled or drained node gives the other nodes time to win the election.
+                // It still drops the old leader's lease first, so that it can vote for them.
                 if replica.health().report().is_in_need(replica.settings().log_stall_after) {
                     let vote = replica.raft().server_metrics().borrow_watched().vote;
                     let is_its = vote.committed && vote.leader_id.term == led.term;
@@ -87,8 +88,8 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
                     tokio::time::sleep(UNFIT_CANDIDATE_DELAY).await;
                 }
                 campaign(&replica, &led).await;
-                // Wait for the next term or leader, so that each one triggers at most one early
-                // election.
+                // Wait for the next term or leader, so that a leader's exit triggers at most one
+                // early election.
                 if leadership.wait_for(|l| *l != led).await.is_err() {
                     return;
                 }
@@ -152,13 +153,14 @@ async fn campaign(replica: &Replica, led: &Leadership) {
             return; // there is a new leader
         }
         if !vote.committed && others != Some(vote) {
-            // This node has voted, perhaps for itself. Give that election time before retrying;
-            // without a retry, split votes would wait for the election timers.
+            // This node has voted, perhaps for itself. Give that election time to finish, then
+            // retry. Without the retry, a split vote would last until the next election timeout.
             others = Some(vote);
             tokio::time::sleep(ROUND_INTERVAL + STAGGER * rank).await;
             continue;
         }
-        // Drop the lease first: while it holds, this node rejects the other candidates too.
+        // Drop the old leader's lease first. While the lease holds, this node also refuses to vote
+        // for other candidates.
         if !drop_lease(replica, vote, led).await {
             return;
         }
@@ -175,8 +177,9 @@ async fn campaign(replica: &Replica, led: &Leadership) {
     }
 }
 
-/// Drops the lease of the leader in `led` by faking a leadership transfer to another node, which
-/// has no other effect in openraft. Returns false if the replica has stopped.
+/// Makes this node forget the lease of the leader in `led`, by passing openraft a fake leadership
+/// transfer. The transfer does not name this node as the successor, so it has no other effect.
+/// Returns false if the replica has stopped.
 async fn drop_lease(replica: &Replica, vote: Vote, led: &Leadership) -> bool {
     let handed_over = TransferLeaderRequest::new(vote, led.leader.unwrap_or_default(), None);
     replica

@@ -27,8 +27,8 @@ pub enum Fatal {
         /// The node's name.
         name: String,
     },
-    /// This leader has an entry that is too large for a peer. The entry would block every later
-    /// commit. Only this node has it, so a new leader can continue without it.
+    /// This leader has an entry that is too large for a peer, and that would block every later
+    /// commit. No other node has the entry, so a new leader can continue without it.
     #[error(
         "entry {index} needs {bytes} bytes, but {peer} accepts messages of at most {limit} bytes. The entry \
          was not confirmed to any client; the other nodes continue without it"
@@ -83,8 +83,8 @@ impl End {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             if is_first {
-                // The node logs removal and recovery itself, because they are routine for a data
-                // shard.
+                // Removal and recovery are not logged as errors here, because they are routine for
+                // a data shard. The node logs them itself.
                 if !matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
                     tracing::error!("{why}");
                 }

@@ -121,8 +121,9 @@ impl Formation {
         }
     }
 
-    /// Waits until the founder assigns this node an identity, it finds an existing cluster, or it
-    /// may found one. Retries forever, because waiting for other nodes to start is not an error.
+    /// Waits until this node receives an identity from the founder, finds an existing cluster, or
+    /// may found a cluster itself. Retries forever, because waiting for other nodes to start is not
+    /// an error.
     pub async fn decide(
         &self,
         adoptions: &mut mpsc::Receiver<wire::AdoptRequest>,
@@ -244,8 +245,8 @@ impl Formation {
         }
     }
 
-    /// Each node's hello response, in list order. This node's is synthesized, and an unreachable
-    /// node's is `None`.
+    /// Sends a hello to each bootstrap node, and returns the responses in list order. This node's
+    /// own response is made up locally. An unreachable node's response is `None`.
     async fn greet_all(&self, logged: &mut LoggedErrors) -> Vec<Option<Answer>> {
         let asked = self
             .bootstrap
@@ -330,8 +331,8 @@ fn decide_from_responses(
     left_behind.map_or(Ok(Some(Founding::Found)), Err)
 }
 
-/// Whether the node has opened its log and found it empty. A missing log or member list proves
-/// nothing, because a starting node briefly reports neither, whatever it has stored.
+/// Whether the node has opened its log and found it empty. A response without a log or member list
+/// does not count: a starting node briefly reports neither, even if it has stored data.
 fn has_empty_log(hello: &wire::HelloResponse) -> bool {
     !hello.tails.is_empty() && hello.tails.iter().all(|tail| tail.last.is_none())
 }

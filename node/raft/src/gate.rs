@@ -99,8 +99,9 @@ impl Gate {
         }
     }
 
-    /// Converts a storage result for openraft. On data loss, stops the replica here, because
-    /// openraft keeps only the error's text and not its kind.
+    /// Converts a storage result for openraft. If the error means data loss, this also stops the
+    /// replica. That must happen here, because openraft keeps only an error's text and not its
+    /// kind.
     pub(crate) fn check_storage_result<T>(
         &self,
         result: Result<T, quorate_storage::Error>,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long the log stays retained after a snapshot has arrived. This covers the gap until openraft
-/// resumes replication and retains the log itself.
+/// How long the log entries after a snapshot stay retained once the snapshot has arrived. By then
+/// openraft has resumed replication to the receiver, and retains those entries itself.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The snapshots that this node is sending.
@@ -30,8 +30,8 @@ struct InflightSnapshot {
     forget_at: Option<Instant>,
 }
 
-/// A snapshot being sent. Dropping it without [`mark_delivered`](Transfer::mark_delivered) releases
-/// the log at once.
+/// A snapshot being sent. If it is dropped without [`mark_delivered`](Transfer::mark_delivered),
+/// the log entries retained for the receiver may be purged at once.
 pub struct Transfer {
     all: Arc<InflightSnapshots>,
     number: u64,

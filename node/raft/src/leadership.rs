@@ -38,8 +38,8 @@ pub(crate) async fn watch(
         let mut now = {
             let seen = metrics.borrow_watched();
             let mine = seen.state == ServerState::Leader && seen.current_leader == Some(me);
-            // The metrics hold the persisted vote, but derive the leader from the vote in memory.
-            // Publish the leader only if the two match.
+            // openraft's metrics report the persisted vote, but derive `current_leader` from the
+            // vote in memory. Publish the leader only if the persisted vote names the same node.
             let vote = &seen.vote.leader_id;
             if vote.term > std::mem::replace(&mut term, vote.term) && vote.node_id == me {
                 meters.count_election();
@@ -50,9 +50,9 @@ pub(crate) async fn watch(
                 mine,
             }
         };
-        // A node with a stalled disk cannot persist its vote for the next leader. Until it can,
-        // openraft reports this node or no node as the leader, although a newer leader has been in
-        // contact. Publish the newer leader, and never go back to an older one.
+        // A node with a stalled disk cannot persist its vote for a new leader. Until the vote is
+        // persisted, openraft still reports this node, or no node, as the leader. So publish the
+        // newest leader that has contacted this node, and never go back to an older one.
         let known = (
             now.term,
             now.leader.unwrap_or(if now.mine { me } else { 0 }),
@@ -80,8 +80,8 @@ pub(crate) async fn watch(
         let stopped = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_err(),
-            // No error check is needed: the sender of `heard` is dropped only with the replica,
-            // which also ends this task.
+            // An error from `changed` needs no handling. It would mean that the replica was
+            // dropped, and that ends this task too.
             _ = heard.changed() => false,
         };
         if stopped {

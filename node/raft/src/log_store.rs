@@ -23,10 +23,10 @@ use crate::types::{
 
 /// The byte limit of one replication request, and of one read for applying entries.
 pub(crate) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The byte limit of a request that does not continue the previous one; it always carries at least
-/// one entry. A new leader uses such requests to binary-search for the end of each follower's log.
-/// These probes are kept small: the leader commits nothing meanwhile, and a follower drops the
-/// entries of a probe that does not match.
+/// The byte limit of a replication request that does not continue the previous one. A new leader
+/// sends such requests as probes, to binary-search for the end of each follower's log. Probes are
+/// kept small, because the leader commits nothing meanwhile and a follower drops the entries of a
+/// probe that does not match. A probe always carries at least one entry.
 const PROBE_BYTES_MAX: u64 = 16 * 1024;
 
 /// The log of one shard, for openraft.
@@ -54,8 +54,8 @@ impl LogStore {
         &self.log
     }
 
-    /// The byte limit of one read, which its last entry may exceed. The limit is at most an eighth
-    /// of the write buffer.
+    /// The byte limit of one read from the log: at most an eighth of the log's write buffer. The
+    /// last entry of a read may exceed the limit.
     fn read_byte_limit(&self) -> u64 {
         if buggify("raft/log_store/tiny_reads") {
             return 1;
@@ -114,7 +114,8 @@ impl RaftLogReader<Types> for LogStore {
         self.read(from.max(self.log.first()), to, u64::MAX)
     }
 
-    /// Reads entries for applying, one part of the range at a time. A purged start is an error.
+    /// Streams the entries in `range` for applying, reading a limited number of bytes at a time.
+    /// Fails if the start of the range was purged.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -147,9 +148,9 @@ impl RaftLogReader<Types> for LogStore {
         } else {
             PROBE_BYTES_MAX
         });
-        // Only replication calls this method, and the range that it asks for may have been purged
-        // since. An error would stop the leader, so return no entries; `network.rs` then ends the
-        // stream.
+        // Only replication calls this method, and the requested range may have been purged in the
+        // meantime. An error would stop the leader, so return no entries instead. `network.rs` then
+        // ends the replication stream.
         let entries = match self.log.read(start, end, bytes_max) {
             Err(quorate_storage::Error::Purged { .. }) => Vec::new(),
             read => self.decode_records(read)?,
@@ -158,9 +159,9 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// Returns the id of each leader's last entry, which is what openraft expects at startup,
-    /// although the trait's documentation says the first. openraft's default search would read
-    /// about ten entries from disk per leader.
+    /// Returns the id of each leader's last entry. The trait's documentation says the first entry,
+    /// but openraft expects the last at startup. This overrides openraft's default search, which
+    /// would read about ten entries from disk per leader.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
         let mut from = range.start().index;
         let to = range.end().index + 1;

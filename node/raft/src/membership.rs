@@ -16,7 +16,7 @@ use crate::addresses::Place;
 use crate::replica::Replica;
 use crate::types::{LogId, Node, Peer, Types};
 
-/// Timeout of a membership change. If it expires, the outcome shows up in the membership later.
+/// The timeout of a membership change. A change that times out may still take effect later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member.
@@ -85,9 +85,9 @@ impl Membership {
             .filter(|member| !self.is_voter(member.id))
     }
 
-    /// The learners that a newer member with the same name has replaced. An interrupted join can
-    /// leave them behind. They never catch up, because their nodes were already gone when the newer
-    /// member was admitted.
+    /// The learners that were replaced by a newer member with the same name. An interrupted join
+    /// can leave such learners behind. They never catch up, because their nodes were already gone
+    /// when the newer member was admitted.
     pub fn leftovers(&self) -> BTreeSet<u64> {
         let later = |one: &Member| self.named(&one.peer.name).any(|other| other.id > one.id);
         self.learners()

@@ -70,8 +70,8 @@ const SNAPSHOT_RETRY_INTERVAL: Duration = RETRY_INTERVAL;
 const SNAPSHOT_RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How often to recheck a follower whose disk accepts no more data.
 const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long to wait for a follower whose disk accepts no more data. It is then reported to openraft
-/// as unreachable, so that the log entries retained for it can be purged.
+/// How long to wait for a follower whose disk accepts no more data. After this time the follower is
+/// reported to openraft as unreachable, so that the log entries retained for it can be purged.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens this replica's connections to the shard's other replicas.
@@ -120,7 +120,7 @@ pub struct Network {
 
 impl Network {
     /// Adds to a heartbeat the request for the follower's state digest. If the follower has
-    /// diverged, also adds the correct digest, which makes it stop.
+    /// diverged, also adds the correct digest. The follower stops when it receives that digest.
     fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
         request.checkpoint = self
             .comparison
@@ -129,8 +129,9 @@ impl Network {
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
-    /// A peer's record in the effective membership, or `before` if there is none. The effective
-    /// membership may never be committed, but openraft counts votes by it.
+    /// A peer's record in the effective membership, or `before` if the peer is not in it. The
+    /// effective membership is used even if it is not committed, because openraft counts votes by
+    /// it.
     fn recorded_peer(&self, id: u64, before: &Peer) -> Peer {
         let Some(members) = self.members.get() else {
             return before.clone();
@@ -239,9 +240,9 @@ impl RaftNetworkFactory<Types> for Connections {
 }
 
 impl Network {
-    /// Whether a request fits the peer's message limit. An oversized one would be retried forever
-    /// and block all later commits, while heartbeats prevent an election. In that case this replica
-    /// stops, and the others elect a leader without the entry, which only this replica has.
+    /// Whether a request fits the peer's message size limit. If it does not, this replica stops, so
+    /// that the others elect a leader that lacks the oversized entry. Otherwise the request would
+    /// be retried forever and block all later commits, while heartbeats prevented an election.
     fn can_send(&self, request: &AppendEntriesRequest<Types>, peer: &str) -> bool {
         let limit = self.peer_message_bytes_max;
         let bytes = message_bytes(request);
@@ -500,7 +501,8 @@ impl RaftNetworkV2<Types> for Connection {
         }
         match answer_from_wire(answer)? {
             // A heartbeat refers only to an entry that the follower has acknowledged, so a conflict
-            // means data loss. Hide it from openraft; the hello handshake reports it.
+            // means that the follower lost data. Hide the conflict from openraft. The next hello
+            // handshake reports the loss.
             Err(AppendError::Conflict { .. }) => {
                 Err(network_error("the follower has lost entries"))
             }
@@ -548,8 +550,9 @@ impl RaftNetworkV2<Types> for Connection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         debug_assert!(self.purpose == Purpose::Snapshot);
-        // Avoid resending the whole state to a disk that accepts nothing. Fail once the disk
-        // recovers, so that openraft replaces this now outdated snapshot with a current one.
+        // Do not send the whole state to a follower whose disk is full or stalled. Wait for the
+        // disk to recover, and then fail. The snapshot is outdated by then, and failing makes
+        // openraft send a current one.
         if self.is_follower_disk_stuck() {
             return tokio::select! {
                 biased;

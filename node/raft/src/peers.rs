@@ -24,8 +24,8 @@ use crate::types::{LogId, Peer, log_id_from_wire, versions_from_wire, versions_t
 pub(crate) const READ_ENTRIES_MAX: u64 = 300;
 /// The allowance in a peer message for entry headers and future fields.
 const MESSAGE_HEAD_BYTES_MAX: usize = 1024 * 1024;
-/// The largest message between peers, in bytes: one read of the log, plus one entry by which a read
-/// may exceed its limit, plus headers.
+/// The largest message between peers, in bytes. It is the byte limit of a log read, plus one
+/// maximum-size entry because a read may overshoot its limit, plus headers.
 pub const PEER_MESSAGE_BYTES_MAX: usize =
     READ_BYTES_MAX as usize + ENTRY_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX;
 
@@ -34,8 +34,8 @@ const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HE
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 /// The timeout of a hello handshake, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long, and how often, to retry a member that is still opening its log. Retrying at once
-/// matters because that member is not ready until it receives entries.
+/// How long, and how often, to retry a member that is still opening its log. Retries are quick,
+/// because a restarted member is not ready until it receives entries.
 const START_TIMEOUT: Duration = Duration::from_millis(200);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -275,8 +275,8 @@ pub enum HelloError {
     },
 }
 
-/// What each follower acknowledged to this node in its term as leader. Used to detect a follower
-/// that loses entries, which openraft checks only in debug builds.
+/// What each follower has acknowledged to this node in its term as leader. Used to detect a
+/// follower that loses acknowledged entries; openraft checks for that only in debug builds.
 #[derive(Default)]
 pub struct Confirmed {
     by_peer: Mutex<BTreeMap<(u64, u32), (u64, LogId)>>,

@@ -163,9 +163,9 @@ impl Replica {
                 limit: ENTRY_BYTES_MAX,
             }));
         }
-        // A leader with a stalled disk still commits through its followers, so only this wait
-        // bounds its backlog. Also watch the leadership, since openraft does not notice being
-        // replaced during a stall.
+        // Wait for space in the log's write buffer. A leader with a stalled disk still commits
+        // through its followers, so nothing else bounds its backlog. Also stop waiting if
+        // leadership is lost: during a stall, openraft does not notice a new leader.
         let mut leadership = self.leadership();
         tokio::select! {
             biased;
@@ -262,8 +262,8 @@ impl Replica {
         self.0.gate.end().reached().await
     }
 
-    /// Resolves when the replica is shut down. Used to end inbound calls: one from a vanished
-    /// leader never ends by itself, and would keep the replica's files open.
+    /// Resolves when the replica is shut down. Used to end inbound calls. A call from a leader that
+    /// has vanished never ends by itself, and would keep the replica's files open.
     pub(crate) fn wait_for_shutdown(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_shut_down = self.0.is_shut_down.subscribe();
         async move { drop(is_shut_down.wait_for(|it| *it).await) }
@@ -377,8 +377,8 @@ impl Replica {
         }
     }
 
-    /// Drains this node of leadership, or undoes that. A drained node stands for election only if
-    /// no other does. Returns once another node leads or [`HAND_OVER_TIMEOUT`] has passed.
+    /// Drains this node of leadership, or undoes the drain. A drained node stands for election only
+    /// if no other node does. Returns once another node leads or [`HAND_OVER_TIMEOUT`] has passed.
     pub async fn drain(&self, drained: bool) {
         self.0.health.set_drained(drained);
         if drained {

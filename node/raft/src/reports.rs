@@ -78,8 +78,8 @@ impl Reports {
     }
 }
 
-/// The latest leader seen on the network. A node with a stalled disk learns of a new leader here
-/// long before it can persist its vote.
+/// The latest leader that has contacted this node. A node with a stalled disk cannot persist its
+/// vote for a new leader, so this may be newer than the leader that openraft reports.
 #[derive(Default)]
 pub struct Heard {
     /// Term and node of the latest leader.

@@ -58,10 +58,10 @@ pub async fn run(replica: Replica) {
 }
 
 /// Forces snapshots for nearly full followers to which replication is paused; see
-/// [`crate::disk_policy::Voters::followers_to_pause`]. Such a follower may run out of space before
-/// it reaches the entries that would free some. A snapshot skips the entries in between. openraft
-/// offers one once the follower's missing entries are purged, and the follower accepts it if it
-/// fits.
+/// [`crate::disk_policy::Voters::followers_to_pause`]. Catching up from the log could fill such a
+/// follower's disk before it reaches the entries that free space. A snapshot skips the entries in
+/// between. openraft sends a snapshot once the follower's missing entries are purged. The follower
+/// accepts the snapshot if it has space for it.
 #[derive(Default)]
 struct PausedFollowers {
     /// When a snapshot was last forced.
@@ -89,9 +89,9 @@ impl PausedFollowers {
         {
             return Ok(());
         }
-        // Purge at least through `began`, the start of this leader's term. A new leader cannot
-        // probe a paused follower's log, and openraft sends a snapshot instead only once every
-        // entry from before the election is purged.
+        // Purge at least through `began`, the start of this leader's term. A new leader sends a
+        // paused follower no probes, so it does not know where that follower's log ends. openraft
+        // then sends a snapshot only once every entry from before the election is purged.
         let lacks = |id| {
             replica
                 .matched(id)
@@ -134,9 +134,9 @@ impl PausedFollowers {
     }
 }
 
-/// Whether the log holds message bodies that can be moved into the state: they must fit on this
-/// node and on each paused follower. Unless the bodies are moved, one old message would pin the log
-/// and prevent the snapshot.
+/// Whether the log holds message bodies that can be moved into the state. The bodies must fit on
+/// this node and on each paused follower. Unless they are moved, one old message would keep the log
+/// from being purged, and no snapshot could be forced.
 fn can_move_bodies(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
@@ -160,9 +160,10 @@ fn log_size_limit(is_short: bool, bytes_max: u64) -> u64 {
     }
 }
 
-/// Purges the log if it exceeds its limit. Entries whose bodies the state references are kept, so
-/// that a backlog is not written twice, unless most of the log is garbage or it uses half its
-/// quota. Returns the index up to which a purge was requested.
+/// Purges the log if it exceeds `bytes_max`, and returns the index up to which a purge was
+/// requested. Entries that hold the bodies of queued messages are normally kept, so that a backlog
+/// is not written twice. They are purged too if most of the log is garbage, or if the log uses half
+/// its quota.
 async fn purge_if_over_limit(replica: &Replica, bytes_max: u64) -> Result<Option<u64>, Error> {
     let log = replica.log();
     let state = replica.state();
@@ -199,9 +200,10 @@ async fn purge_if_over_limit(replica: &Replica, bytes_max: u64) -> Result<Option
     purge(replica, upto).await.map(Some)
 }
 
-/// Resets the streams of lagging followers if more than `bytes_max` bytes of the requested purge,
-/// which ends at `asked`, are still in the log. openraft does not purge entries that a stream may
-/// still have to send. The reset followers catch up from a snapshot instead.
+/// Resets the replication streams of lagging followers that hold up a purge. openraft does not
+/// purge entries that a stream may still have to send. `asked` is the index up to which a purge was
+/// requested. Streams are reset once more than `bytes_max` bytes await that purge, and their
+/// followers then catch up from a snapshot.
 fn reset_lagging_followers(
     replica: &Replica,
     asked: Option<u64>,
@@ -210,8 +212,8 @@ fn reset_lagging_followers(
     let Some(asked) = asked else { return Ok(()) };
     let log = replica.log();
     let first_bytes = log.index_leaving(log.bytes().saturating_sub(bytes_max));
-    // `first_bytes` ends the log's first `bytes_max` bytes. If it reaches `asked`, the entries that
-    // still await the purge are within the limit.
+    // `first_bytes` is the entry at which the log's first `bytes_max` bytes end. If that entry is
+    // at or after `asked`, at most `bytes_max` bytes await the purge.
     if first_bytes.is_none_or(|id| id.index >= asked) || planted(Bug::LaggardHoldsLog) {
         return Ok(());
     }
@@ -230,8 +232,8 @@ fn reset_lagging_followers(
     Ok(())
 }
 
-/// The highest index that may be purged while snapshots are in flight, since their receivers soon
-/// need the entries after it. The limit is lifted once the log is too large, so that a slow
+/// The highest index that may be purged while snapshots are in flight. A receiver will need the
+/// entries that follow its snapshot. There is no limit once the log is too large, so that a slow
 /// transfer cannot grow the log without bound.
 fn purge_limit_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
     under_way
@@ -240,7 +242,8 @@ fn purge_limit_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64)
 }
 
 /// Asks openraft to take a snapshot, which flushes the state, and to purge the log up to `upto`.
-/// Returns the index up to which it can purge now.
+/// Returns the index up to which openraft can purge now: no further than its last finished
+/// snapshot.
 async fn purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
     let snapshot = replica
         .raft()

@@ -179,8 +179,8 @@ impl Peer for PeerApi {
                 Err(refusal())
             };
         }
-        // Respond without waiting for the assigned identity to be persisted: the founding node
-        // resends it until this node's hello response shows it.
+        // Respond without waiting for the assigned identity to be persisted. The founding node
+        // repeats its request until this node reports the identity in a hello response.
         self.0
             .adoptions
             .try_send(request)
@@ -281,8 +281,8 @@ impl Peer for PeerApi {
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request_from_wire(request, replica.gate())?;
         replica.heard().record_leader_message(&request.vote);
-        // Respond within one heartbeat interval, which is how long the leader waits. It needs the
-        // disk report even if Raft is blocked on the disk.
+        // The leader waits only one heartbeat interval for the response. Respond within that time
+        // even if Raft is blocked on the disk, because the leader needs this node's disk report.
         let timeout = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
         let answered = tokio::time::timeout(timeout, replica.raft().append_entries(request)).await;
         replica.health().record_core_response(answered.is_ok());

@@ -16,11 +16,12 @@ const SLOW_BYTES_PER_SECOND: u64 = 32 << 20;
 pub struct Settings {
     /// The heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
-    /// The shortest election timeout, in milliseconds. It starts when the leader's lease expires,
-    /// so a follower campaigns after at least `election_ms_max + election_ms_min` of silence.
+    /// The shortest election timeout, in milliseconds. The timeout starts when the leader's lease
+    /// expires, so a follower campaigns after at least `election_ms_max + election_ms_min` of
+    /// silence.
     pub election_ms_min: u64,
-    /// How long the leader's lease lasts, in milliseconds; a silent leader is replaced within twice
-    /// this.
+    /// How long the leader's lease lasts, in milliseconds. A leader that stops responding is
+    /// replaced within twice this time.
     pub election_ms_max: u64,
     /// The log's size limit, in bytes. A larger log is purged to about half the limit, but keeps
     /// entries that queued messages still need; see `retention.rs`.
@@ -97,8 +98,8 @@ impl Settings {
             replication_lag_threshold: u64::MAX,
             allow_log_reversion: Some(false),
             max_payload_entries: READ_ENTRIES_MAX,
-            // Otherwise a restarted leader would campaign at once, even if it is drained or its
-            // disk is full.
+            // Do not restore leadership after a restart. A restarted leader would campaign at once,
+            // even if it is drained or its disk is full.
             enable_leader_restore: Some(false),
             ..Config::default()
         };

@@ -133,8 +133,8 @@ pub async fn send(
 /// A snapshot that is being sent.
 struct Sending {
     head: wire::SnapshotHead,
-    /// The source of the chunks. It pins part of the log, so it is released soon after the last
-    /// chunk is sent.
+    /// The source of the chunks. It keeps part of the log from being purged, so it is dropped soon
+    /// after the last chunk is sent.
     chunks: Option<Chunks>,
     throttle: Throttle,
     /// Resume points at the ends of the most recent chunks.
@@ -176,8 +176,8 @@ impl Sending {
             if let Err(why) = self.send_chunks(parts, progress).await {
                 return why;
             }
-            // Stay resumable no longer than the transfer took: a small snapshot is quicker to
-            // resend.
+            // Keep the chunks for a while, in case the transfer must be resumed. Wait no longer
+            // than the transfer took, because a small snapshot can simply be resent.
             tokio::time::sleep(LINGER.min(self.began.elapsed())).await;
             self.chunks = None;
             std::future::pending().await

@@ -64,9 +64,9 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Wraps a shard's state. Every applied entry is sent to `applied`, whose reader only forwards
-    /// notifications, so the channel never holds more than the entries in flight. Unreadable data
-    /// is reported to `gate`.
+    /// Wraps a shard's state. Unreadable data is reported to `gate`. A notification of every
+    /// applied entry is sent to `applied`. That channel can be unbounded because its reader only
+    /// forwards the notifications, and so never falls far behind.
     pub fn new(state: State, applied: mpsc::UnboundedSender<Applied>, gate: Gate) -> Self {
         Self {
             state,
@@ -272,8 +272,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
-        // Do not flush here, since every start would wait for it. The last flush is enough, because
-        // the log is never purged beyond it.
+        // Do not flush here, because every startup would wait for the flush. A snapshot as of the
+        // last flush is recent enough: the log still has all later entries.
         Ok(Some(self.current_snapshot()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }

@@ -55,7 +55,7 @@ pub struct ReplicaStatus {
     /// How many times the cluster has recovered from losing a majority.
     pub data_loss_epoch: u64,
     /// The number at which message positions and lease tokens resumed after the last recovery from
-    /// a lost majority. 0 means that there was none.
+    /// a lost majority. 0 means that the cluster never had such a recovery.
     pub numbers_from: u64,
     /// The size of its state file, in bytes.
     pub state_bytes: u64,
@@ -122,8 +122,8 @@ pub async fn fetch_status(
         .collect())
 }
 
-/// Drains another member of leadership, or undoes that. Returns once the member no longer leads, or
-/// if no node took over within [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT).
+/// Drains another member of leadership, or undoes the drain. Returns once the member no longer
+/// leads, or after [`HAND_OVER_TIMEOUT`](crate::HAND_OVER_TIMEOUT) if no node took over.
 ///
 /// # Errors
 /// A message if the call fails or times out.

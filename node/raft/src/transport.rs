@@ -40,8 +40,8 @@ pub trait Listener: Send + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// The listen backlog, if the system allows it. A client that finds the backlog full retries only
-/// after a second, so the standard library's 128 is too small for a busy node.
+/// The listen backlog to request; the system may cap it. A client that finds the backlog full
+/// retries only after a second, so the standard library's 128 is too small for a busy node.
 const BACKLOG: u32 = 4096;
 
 /// TCP with `TCP_NODELAY`.

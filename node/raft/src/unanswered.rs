@@ -15,8 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Clone)]
 pub(crate) struct Requests(Arc<ByteBudget>);
 
-/// Releases a request's part of the byte budget when it is answered, oldest first. Dropping this
-/// rejects further requests.
+/// Releases a replication request's part of the byte budget when the request is answered, oldest
+/// first. Once this value is dropped, further requests are rejected.
 pub(crate) struct Answers(Arc<ByteBudget>);
 
 struct ByteBudget {

@@ -48,8 +48,9 @@ enum Parsed {
 }
 
 impl Schema {
-    /// Parses a schema. `references` has the direct and indirect references, each after those that
-    /// it needs. Protobuf is accepted as source text, or as a file descriptor in Base64.
+    /// Parses a schema. `references` lists the schemas that it refers to, directly or indirectly,
+    /// with dependencies first. Protobuf is accepted as source text, or as a file descriptor in
+    /// Base64.
     ///
     /// # Errors
     /// The schema is malformed, lacks a reference, or exceeds a limit.

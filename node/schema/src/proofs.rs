@@ -11,13 +11,14 @@ use crate::limits::COMPARISON_STEPS_MAX;
 /// The maximum recursion depth of a schema comparison. References can nest types far deeper than
 /// the schema's text does.
 const NESTED_CLAIMS_MAX: usize = 200;
-/// The steps charged for each new pair of types to compare. The pair may be stored with an error,
-/// so this charge also bounds memory.
+/// The steps charged for each new pair of types to compare. A pair may be stored, together with an
+/// error, so this charge also bounds memory use.
 const CLAIM_STEPS: usize = 16;
 
 pub(crate) struct Proofs<Claim> {
     held: BTreeSet<Claim>,
-    /// The claims in `held`, oldest first, so that those after a failed one can be forgotten.
+    /// The compatibility claims in `held`, oldest first. When a claim fails, the later claims are
+    /// forgotten, because they may have relied on it.
     trail: Vec<Claim>,
     refuted: BTreeMap<Claim, Incompatible>,
     depth: usize,
@@ -83,8 +84,8 @@ impl<Claim: Clone + Ord> Proofs<Claim> {
         verdict
     }
 
-    /// Returns the comparison's final verdict. If the work limit was exceeded, reports that
-    /// instead, because any other failure may only be a consequence.
+    /// Returns the comparison's final verdict. If the work limit was exceeded, returns the work
+    /// limit error instead, because any other failure may only be a consequence of the limit.
     pub(crate) fn conclude(
         mut self,
         verdict: Result<(), Incompatible>,

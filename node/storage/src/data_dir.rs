@@ -106,8 +106,8 @@ impl DataDir {
             let (path, lock) = lock_directory(path)?;
             if check_restored(&path).is_err() {
                 remove_matching(&path, is_node_file)?;
-                // Delete the partly restored data shards. Older replicas were set aside, so they
-                // are not listed here and are kept.
+                // Delete the data shards that the unfinished restore wrote. Replicas from before
+                // the restore are kept: they were set aside, so `list` does not return them.
                 shard_dirs::list(&path)?
                     .into_iter()
                     .try_for_each(|id| shard_dirs::remove(&path, id))?;
@@ -232,8 +232,8 @@ impl DataDir {
         self.check_still_in_place(None)
     }
 
-    /// Like [`Self::check_exists`]. If `log` is given, also checks that the log's owner file still
-    /// has that device and inode.
+    /// Checks that the directory was not removed or replaced. If `log` is given, also checks that
+    /// the log's owner file still has that device and inode.
     pub(crate) fn check_still_in_place(&self, log: Option<FileId>) -> Result<(), Error> {
         let Inner {
             path, lock, number, ..
@@ -332,8 +332,8 @@ impl DataDir {
         })
     }
 
-    /// Sets the identity's `voted` flag, after which a missing log counts as data loss. Called once
-    /// the log exists, before any vote or acknowledgement.
+    /// Sets the identity's `voted` flag. From then on, a missing log counts as data loss. Call it
+    /// once the log exists, before any vote or acknowledgement.
     pub(crate) fn mark_voted(&self) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
         let Some((sequence, identity)) = slot.as_mut() else {
@@ -351,7 +351,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Makes a data node a member of shard 0, whose membership has included it since `joined_at`.
+    /// Makes a data node a member of shard 0. `joined_at` is the index of the membership entry that
+    /// includes the node.
     ///
     /// # Errors
     /// [`Error::Identity`] if the directory has no owner, [`Error::Disk`].
@@ -367,8 +368,9 @@ impl DataDir {
         Ok(promoted)
     }
 
-    /// Records corruption found at run time, because a restarted node might vote or acknowledge
-    /// entries before finding it again.
+    /// Writes a marker file that keeps the node from starting after corruption was found. Without
+    /// the marker, a restarted node might vote or acknowledge entries before it noticed the
+    /// corruption.
     pub(crate) fn mark_damaged(&self, error: &Error) {
         let path = self.0.path.join(DAMAGED);
         let what = match error {
@@ -379,8 +381,8 @@ impl DataDir {
             file.write_all(what.as_bytes())?;
             file.sync_all()
         });
-        // Only log a failure to write the marker, because the process exits anyway. It may then
-        // restart and hit the corruption again.
+        // If the marker cannot be written, only log the failure, because the process exits anyway.
+        // Without the marker, the node may restart and hit the corruption again.
         if let Err(e) = written
             .map_err(|e| Error::io("writing", &path, &e))
             .and_then(|()| sync_dir(&self.0.path))
@@ -407,8 +409,9 @@ impl DataDir {
         write_durably(self.path(), POD, uid)
     }
 
-    /// Deletes a removed member's data, all of which the cluster still has. Data shards and files
-    /// that were set aside are kept. After a crash, the next open completes the deletion.
+    /// Deletes the data of a member that was removed from the cluster. The cluster still has all of
+    /// that data. Data shards and set-aside files are kept. After a crash, the next open completes
+    /// the deletion.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -470,8 +473,8 @@ fn check_restored(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Whether a node created this directory entry. The directory may also hold files that belong to
-/// the volume.
+/// Whether a file of this name was created by a node. A data directory may also hold files that
+/// belong to the volume, such as `lost+found`.
 fn is_node_file(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     [LOG, POD, DAMAGED].contains(&name)
@@ -584,8 +587,8 @@ fn parse_state_name(name: &str) -> Option<(u32, u64)> {
     }
 }
 
-/// The path of each shard's current LMDB environment. Replaced ones are skipped, since they may be
-/// partly deleted.
+/// The path of each shard's current LMDB environment. Environments that were replaced are skipped,
+/// because they may be partly deleted.
 fn current_environment_paths(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
     for name in list_file_names(path)? {

@@ -9,8 +9,8 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// The name of the threads for CPU-heavy work. They get a large stack, which compiling a deeply
-/// nested schema needs.
+/// The name of the threads for CPU-heavy work. These threads get a large stack, because compiling a
+/// deeply nested schema needs one.
 pub const WORK_THREAD: &str = "quorate-work";
 
 /// Runs the actors that block in disk calls.
@@ -19,7 +19,7 @@ pub trait DiskRunner: Send + Sync + 'static {
     /// another store and [`pause`](DiskRunner::pause).
     fn run(&self, name: &str, actor: BoxFuture<'static, ()>) -> Running;
 
-    /// Completes after `d`. Only an actor may await it, because it may block the thread.
+    /// Completes after `d`. The pause may block the thread, so only a disk actor may await it.
     fn pause(&self, d: Duration) -> BoxFuture<'static, ()>;
 
     /// Queries the file system that holds `path`. Reports no free space if the query fails, so that
@@ -81,7 +81,7 @@ enum Kind {
         thread: thread::JoinHandle<()>,
     },
     Task(JoinHandle<()>),
-    /// The thread could not be started; the actor was dropped, which its callers see as a closed
+    /// The thread could not be started, so the actor was dropped. The actor's callers see a closed
     /// store.
     None,
 }

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_machine::store::StoreError;
 
-/// The advice for a node with damaged data. It suggests `--rejoin`, because moving the whole
-/// directory away would also take the node's intact replicas out of service.
+/// The advice for a node with damaged data. `--rejoin` is better than moving the whole directory
+/// away, which would also take the node's intact replicas out of service.
 const REJOIN: &str = "start the node with --rejoin, which sets only the damaged replica aside and replaces it \
                       with a new member";
 
@@ -45,8 +45,8 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory has no identity where one is required, or already has one where one is being
-    /// assigned.
+    /// The directory's identity file is missing although one is required, or already exists
+    /// although a new one is being created.
     #[error("node identity in {}: {what}", .path.display())]
     Identity {
         /// The data directory.
@@ -178,7 +178,8 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// Another snapshot began to arrive, or the state is closing.
+    /// This incoming snapshot was abandoned, because another one began to arrive or the state is
+    /// closing.
     #[error("shard {shard}: this snapshot was superseded by another")]
     SnapshotReplaced {
         /// The shard.

@@ -1,5 +1,5 @@
-//! Marks a replica that a forced recovery left out. Its files may hold confirmed messages that the
-//! cluster lacks, so they are set aside and never deleted.
+//! Marks a replica that a forced recovery left out. The replica's files may hold confirmed messages
+//! that the cluster lacks, so the files are set aside and never deleted.
 //!
 //! The markers have the same `aside-` prefix as set-aside directories, so they stay in place when
 //! the replica's files are moved.
@@ -11,14 +11,14 @@ use crate::data_dir::{DataDir, remove_matching, write_durably};
 use crate::error::Error;
 use crate::identity::sync_dir;
 
-/// The marker file of a replica that a forced recovery left out, until its files are set aside.
-/// Lists the peer addresses at which to rejoin, if any.
+/// The marker file of a replica that a forced recovery left out. The marker exists until the
+/// replica's files are set aside, and lists the peer addresses at which to rejoin, if any.
 const PENDING: &str = "aside-pending";
-/// The file that keeps the peer addresses from `PENDING` after the replica's files were set aside.
-/// A data node also stores the members' addresses in it.
+/// The file that lists the peer addresses at which to rejoin. The `PENDING` marker is renamed to
+/// this once the replica's files are set aside. A data node also saves the members' addresses here.
 const SEEDS: &str = "aside-seeds";
-/// The marker file of a member that becomes a data node. Its replica may be deleted, because the
-/// cluster has all its data. Lists the peer addresses at which to rejoin.
+/// The marker file of a member that becomes a data node. The file lists the peer addresses at which
+/// to rejoin. The member's replica may be deleted, because the cluster has all of its data.
 const DEMOTED: &str = "aside-demoted";
 
 /// Marks a directory as left out by a forced recovery. If there are `seeds`, its node rejoins

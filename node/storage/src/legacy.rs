@@ -199,8 +199,9 @@ impl LegacyNode {
         ))
     }
 
-    /// A row's value. `verified` is the index of the last verified log entry, which saves verifying
-    /// an entry again for each body in it.
+    /// Returns a row's value, reading it from the log if the row points there. `verified` is the
+    /// index of the last log entry whose checksum was verified, so that an entry with many message
+    /// bodies is verified only once.
     fn value<'a>(
         &'a self,
         key: &[u8],

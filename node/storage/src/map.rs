@@ -36,9 +36,9 @@ const IN_LOG: &str = "in_log";
 const READERS_MAX: u32 = 512;
 const GIB: u64 = 1 << 30;
 const GROW_PAUSE: Duration = Duration::from_millis(10);
-/// After a short write, a volume with less free space than this counts as full. File systems cut a
-/// write short at the boundary of a page cache folio, which on ext4 can be 2 MiB, so a full volume
-/// may still have that much free.
+/// After a short write, a volume with less free space than this counts as full. The threshold is
+/// not 0 because file systems cut a write short at the boundary of a page cache folio. On ext4 a
+/// folio can be 2 MiB, so a full volume may still have 2 MiB free.
 const FULL_BELOW_BYTES: u64 = 4 << 20;
 /// On a small volume, `FULL_BELOW_BYTES` is lowered to the volume's size divided by this.
 const FULL_BELOW_PART: u64 = 64;
@@ -134,11 +134,13 @@ pub(crate) struct Map {
     /// The volume's status at the last check.
     volume: Mutex<Volume>,
     retry: SpaceRetry,
-    /// Held shared by every read transaction: LMDB may move its map only while there is none.
-    /// Recursive, so that a thread that has a view does not deadlock behind a waiting writer.
+    /// The lock that blocks resizing, because LMDB may move its map only while no read transaction
+    /// is open. Short read transactions hold it shared. It is recursive, so that a thread that
+    /// already holds it does not deadlock behind a waiting resize.
     gate: RecursiveRwLock<()>,
-    /// The number of long-lived read transactions, or -1 while the map is growing. They do not hold
-    /// the `gate` lock, because a waiting resize would then block all new readers.
+    /// The number of long-lived read transactions, or -1 while the map is growing. These
+    /// transactions do not hold the `gate` lock. If they did, a resize waiting for them would block
+    /// all new readers.
     long: AtomicIsize,
     waits_to_grow: AtomicBool,
     limit: AtomicU64,
@@ -250,7 +252,8 @@ impl Map {
         {
             return Err(Failure::Full);
         }
-        // Only a transaction with a known size is sure to stay within the preallocated space.
+        // `covered` means that the transaction is sure to fit in the preallocated space. That can
+        // be promised only if its size is known.
         let covered = self.preallocate(bytes, added.is_some())? && added.is_some();
         let failure = |error| self.classify_error(error, covered);
         let mut txn = self.env.write_txn().map_err(failure)?;
@@ -424,8 +427,8 @@ impl Map {
     }
 
     /// Preallocates file space before pages are written, so that a full volume is detected here and
-    /// not in the middle of a write. Returns whether space for `bytes` is guaranteed. Unless `must`
-    /// is set, the transaction proceeds anyway, since it may free space itself.
+    /// not in the middle of a write. Returns whether space for `bytes` is guaranteed. Without
+    /// `must`, a full volume is not an error, because the transaction may free space itself.
     fn preallocate(&self, bytes: u64, must: bool) -> Result<bool, Failure> {
         if planted(Bug::ShortWriteFatal) {
             return Ok(false);
@@ -441,8 +444,8 @@ impl Map {
                 Ok(taken.is_whole && volume.writes_in_place)
             }
             Err(error) if is_full(&error) => {
-                // The file cannot grow, but deleted rows may have left free pages in it. If so, try
-                // the transaction, which fails if LMDB cannot reuse them.
+                // The file cannot grow, but deleted rows may have left free pages in it. If there
+                // are enough, try the transaction. It will fail if LMDB cannot reuse those pages.
                 let inside = self
                     .preallocation
                     .allocated_bytes()
@@ -530,8 +533,9 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
         .map_err(|e| Error::lmdb("opening", path, &e))
 }
 
-/// Creates an environment next to `path` and renames it after its first commit. An environment at
-/// `path` without a commit is therefore corrupt, not the result of a crash during creation.
+/// Creates an environment under a temporary name, and renames it to `path` after its first commit.
+/// A crash therefore cannot leave an environment without a commit at `path`; such an environment is
+/// corrupt.
 fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
     let fresh = PathBuf::from(format!("{}.new", path.display()));
     init_environment(&fresh, identity, EnvFlags::empty())?;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::Error;
 
-/// How many bytes are preallocated beyond the need, so that operations that free space find pages
+/// How many extra bytes are preallocated. This margin lets operations that free space find pages
 /// even on a full volume.
 const AHEAD: u64 = 8 << 20;
 /// The file grows in steps of a quarter of its size, clamped to this range in bytes.
@@ -33,7 +33,7 @@ pub(crate) struct Allocated {
 pub(crate) struct Preallocation {
     file: File,
     len: AtomicU64,
-    /// The total size of the file's holes, which can exist if it was created elsewhere or by
+    /// The total size of the file's holes. The file can be sparse if it was created elsewhere or by
     /// another program.
     hole_bytes: u64,
 }
@@ -126,9 +126,9 @@ impl Preallocation {
                 .store(self.file.metadata()?.len(), Ordering::Relaxed);
             return Err(error);
         }
-        // No sync is needed, although a truncated file counts as corrupt on open. Nothing refers to
-        // the new range until LMDB writes to it, and LMDB syncs its data, which includes the file's
-        // length, before the meta page that refers to that data.
+        // The new length need not be synced, although a too-short file counts as corrupt on open.
+        // Nothing refers to the new range until LMDB writes to it. LMDB then syncs the data and the
+        // file's length before it writes the meta page that refers to them.
         self.len.store(to, Ordering::Relaxed);
         Ok(())
     }

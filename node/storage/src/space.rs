@@ -17,8 +17,8 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Whether `more_bytes` fit while leaving a tenth of the quota for essential work: settles, and
-    /// the flush that frees their space.
+    /// Whether `more_bytes` fit in nine tenths of the quota. The last tenth is reserved for
+    /// settling messages, and for the flush that frees the settled messages' space.
     pub fn admits(&self, more_bytes: u64) -> bool {
         self.used_bytes + self.owed_bytes + more_bytes <= self.limit_bytes / 10 * 9
     }

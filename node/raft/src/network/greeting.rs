@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long new replication streams may skip the handshake after a successful one. It must be
-/// repeated, because it also carries the follower's versions and addresses.
+/// How long new replication streams may skip the hello handshake after a successful one. The time
+/// is short because the handshake also refreshes the follower's versions and addresses.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 
 /// The last handshake with one follower.
@@ -43,9 +43,9 @@ impl Greeting {
                 .is_some_and(|(_, at)| at.elapsed() < FRESH_FOR)
     }
 
-    /// Whether the channel still uses the connection of the last handshake. A channel reconnects
-    /// transparently, even while opening a stream; the responses may then come from another process
-    /// and must be ignored.
+    /// Whether the channel still uses the connection on which the last handshake was made. A
+    /// channel reconnects transparently, even while opening a stream. After a reconnect, responses
+    /// may come from another process and must be ignored.
     pub fn is_for_current_connection(&self) -> bool {
         self.answered
             .is_some_and(|(on, _)| on == self.connects.load(Ordering::SeqCst))

@@ -18,8 +18,8 @@ const REFUSED_INTERVAL: Duration = Duration::from_secs(1);
 const LOW_SPACE_STALL: Duration = Duration::from_secs(5);
 
 impl Connection {
-    /// Sends a snapshot of the state. The log retains the entries after `last`, where openraft
-    /// resumes replication afterwards.
+    /// Sends a snapshot of the state. openraft resumes replication after the entry `last`, so the
+    /// log retains the later entries during the transfer.
     #[expect(clippy::result_large_err, reason = "openraft defines the error type")]
     pub(super) async fn send_snapshot(
         &mut self,

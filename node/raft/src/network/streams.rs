@@ -27,8 +27,8 @@ pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
         .sum()
 }
 
-/// Passes `answers` through until a reset is requested, then yields an error, which makes openraft
-/// discard its in-flight entries.
+/// Passes `answers` through until a reset is requested, then yields an error. The error makes
+/// openraft discard the entries that are in flight to this follower.
 pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     mut answers: S,
     asked: impl Future<Output = ()> + Send,
@@ -46,8 +46,8 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
 }
 
 /// Ends `input` once this node has voted in a term later than `term`. openraft stops its
-/// replication task slightly later. Meanwhile the task could continue from an entry that the new
-/// leader has replaced, which trips openraft's debug assertions.
+/// replication task only slightly later. Until then, the task could continue from an entry that the
+/// new leader has replaced, and trip openraft's debug assertions.
 pub(super) fn until_deposed<S: Stream + Unpin>(
     mut input: S,
     term: u64,
@@ -59,9 +59,9 @@ pub(super) fn until_deposed<S: Stream + Unpin>(
     })
 }
 
-/// Whether the request's entries were purged before they could be read (see `log_store.rs`).
-/// openraft sends such a follower a snapshot, but its replication task may still be working on an
-/// older command. Ending the stream makes the task pick up the newer one.
+/// Whether the request's entries were purged before they could be read (see `log_store.rs`). If so,
+/// the caller ends the stream. openraft has decided to send this follower a snapshot, but its
+/// replication task picks up that command only once the stream ends.
 pub(super) fn needs_purged_entries(request: &AppendEntriesRequest<Types>, log: &Log) -> bool {
     let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.is_empty() && log.purged().is_some_and(|purged| next <= purged.index)

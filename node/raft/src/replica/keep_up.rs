@@ -10,8 +10,8 @@ use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
-/// How long a progress request waits for the compaction or scrub to finish. This must be shorter
-/// than the delay after which a client also tries another node.
+/// How long a progress request waits for the compaction or scrub to finish. It must be shorter than
+/// a client's hedging delay, or the client would also send the request to another node.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A scrub that has not been polled for this long may be replaced by another job. At a low rate, a
 /// scrub would otherwise block other jobs for days.
@@ -93,9 +93,9 @@ impl Replica {
         });
     }
 
-    /// Compacts the state and returns the bytes freed. Hands over leadership first, because entries
-    /// may not be applied during compaction. The log keeps accepting entries and still counts
-    /// towards the quorum.
+    /// Compacts the state and returns the bytes freed. Compaction can hold up applying entries, so
+    /// this hands over leadership first. The replica keeps appending to its log meanwhile, and
+    /// still counts towards the quorum.
     async fn compact(&self) -> Result<u64, Error> {
         self.0.health.set_compacting(true);
         self.hand_over(HAND_OVER_TIMEOUT).await;

@@ -104,8 +104,8 @@ impl Replica {
             resets,
             refusal: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
-            // Run the leadership watcher on the thread that wakes it, which is cheaper: on a
-            // follower, every append wakes it.
+            // Spawn the leadership watcher as a chained task, which runs on the thread that wakes
+            // it. On a follower every append wakes the watcher, so this saves many thread switches.
             tasks: Mutex::new(vec![quorate_chain::spawn(watcher)]),
             is_shut_down: watch::Sender::new(false),
             under_way,
@@ -142,8 +142,8 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds the error for a failed start. If the gate has recorded corrupt or unreadable data,
-/// reports that instead of openraft's vaguer error.
+/// Builds the error for a failed start. If `gate` has recorded corrupt or unreadable data, the
+/// error describes that data. openraft's own error `e` would be vaguer.
 fn startup_error(gate: &Gate, e: &impl ToString) -> Error {
     match gate.end().why() {
         Some(Fatal::Damaged(e)) => Error::Damaged(e),

@@ -105,8 +105,8 @@ impl Replica {
         (self.0.wall_ms)()
     }
 
-    /// The time according to the voters' clocks, which this node learns only while it is a
-    /// candidate or the leader.
+    /// The wall-clock time that a majority of the voters has reached. This node learns the other
+    /// voters' clocks only while it is a candidate or the leader.
     pub fn agreed_time(&self) -> AgreedTime {
         let voters = self
             .0
@@ -185,7 +185,7 @@ impl Replica {
     }
 
     /// Whether this node is a leader that has not reached a majority for several election timeouts.
-    /// It may have been replaced, but cannot learn of that.
+    /// Such a leader cannot tell whether it has been replaced.
     pub fn is_cut_off(&self) -> bool {
         *self.0.is_cut_off.borrow()
     }

@@ -11,8 +11,8 @@ use crate::types::Types;
 
 /// The commit index is passed to Raft after this many entries.
 const ENTRIES_MAX: usize = 16;
-/// The commit index is also passed to Raft after this many bytes. This bounds the deferred entries
-/// that a follower must apply when it becomes the leader.
+/// The commit index is also passed to Raft after this many bytes of entries. This bounds the
+/// backlog of unapplied entries that a follower has when it becomes the leader.
 const BYTES_MAX: usize = 32 << 10;
 
 /// What has arrived on one stream since the commit index was last passed to Raft.
@@ -28,8 +28,8 @@ impl InBatches {
         &mut self,
         mut request: AppendEntriesRequest<Types>,
     ) -> AppendEntriesRequest<Types> {
-        // Defer only if the request has an uncommitted entry. Otherwise no further commit
-        // notification would follow.
+        // Defer the commit index only if the request has an uncommitted entry. The leader will send
+        // a new commit index when that entry commits. Without such an entry, none might follow.
         let mut can_wait = request
             .entries
             .last()

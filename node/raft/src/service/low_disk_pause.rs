@@ -18,7 +18,8 @@ use quorate_simpoint::{Bug, planted};
 
 use crate::replica::Replica;
 
-/// Requests up to this size never wait, because they may carry settles, which free space.
+/// Replication requests up to this size are never delayed. They may carry message acknowledgements,
+/// and those free disk space.
 const SHORT_BYTES: usize = 64 << 10;
 /// How long a nearly full follower pauses, in heartbeat intervals. One heartbeat response carries
 /// the disk report to the leader; the others allow for delays.
@@ -29,7 +30,8 @@ const HEARTBEATS: u64 = 3;
 pub(super) struct LowDiskPause {
     replica: Replica,
     was_nearly_full: Arc<AtomicBool>,
-    /// The last index and size of each admitted request that the log does not account for yet.
+    /// The last log index and the size of each admitted request whose entries are not in the log
+    /// yet.
     passed: Arc<Mutex<VecDeque<(u64, u64)>>>,
 }
 

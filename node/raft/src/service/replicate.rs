@@ -36,10 +36,10 @@ impl PeerApi {
         taken.reserve(first.encoded_len()).await;
         let first = append_request_from_wire(first, &gate)?;
         replica.heard().record_leader_message(&first.vote);
-        // An unreadable request ends the stream, and the leader reopens it from the last
-        // acknowledged entry. If this build is too old for the request, decoding it has stopped the
-        // replica. While the disk is stalled, backpressure keeps further requests on the leader or
-        // in the network.
+        // An unreadable request ends the stream, and the leader opens a new one from the last
+        // acknowledged entry. If the request is unreadable because this build is too old, the
+        // replica also stops. While the disk is stalled, backpressure keeps further requests on the
+        // leader or in the network.
         let rest = requests
             .then(move |request| {
                 let log = log.clone();

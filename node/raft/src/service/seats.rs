@@ -35,9 +35,9 @@ pub(super) struct Seat {
 }
 
 impl PeerApi {
-    /// Creates the API. `me` must be `None` only if the data directory is new, because other nodes
-    /// rely on that to form a cluster. Identity assignments from the founder are sent to
-    /// `adoptions`, and join requests to `joins`.
+    /// Creates the API. `me` must be `None` only if the data directory is new: other nodes take a
+    /// missing identity as a sign that they may form a new cluster. Identity assignments from the
+    /// founder are sent to `adoptions`, and join requests to `joins`.
     pub fn new(
         node: LocalNode,
         me: Option<Me>,
@@ -166,8 +166,8 @@ impl PeerApi {
         }
     }
 
-    /// Like [`replica`](Self::replica), for Raft messages. Also rejects former members that a
-    /// forced recovery excluded, because their logs have diverged from this one.
+    /// Like [`replica`](Self::replica), for Raft messages. Also rejects a sender that a forced
+    /// recovery excluded from the cluster, because the sender's log has diverged from this node's.
     pub(super) fn replica_for_raft_message(
         &self,
         route: Option<wire::Route>,
@@ -183,9 +183,9 @@ impl PeerApi {
     }
 }
 
-/// Whether a forced recovery may have excluded `sender`, which is not a known member. It could
-/// instead be a newly added member, but then its id would be higher than all known ones, and this
-/// node would not be the only voter.
+/// Whether `sender`, which is not a known member, may be a former member that a forced recovery
+/// excluded. An unknown sender could also be a member that was just added. But a new member has a
+/// higher id than all known members, and cannot have been added while this node is the only voter.
 fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =

@@ -148,13 +148,13 @@ fn to_status(e: ReceiveError) -> Status {
     }
 }
 
-/// Whether the durable log already covers `last`. It must contain that exact entry, not merely
-/// reach its index: a later leader that never had `last` may have written another entry there (Raft
-/// paper, figure 8). A purged index counts as covered, because purged entries are committed, as is
-/// everything in a snapshot. This check exists because a leader that has purged its log and does
-/// not know a follower's progress may send a needless snapshot. Installing it would move openraft
-/// back to the snapshot's end, which trips its debug assertions. Returns false if the log's vote is
-/// not `vote`, which leaves the decision to openraft.
+/// Whether the durable log already has `last`, the last entry of an offered snapshot. A leader that
+/// has purged its log and does not know a follower's progress may send a needless snapshot.
+/// Installing that snapshot would move openraft back to `last` and trip its debug assertions.
+/// Reaching the index of `last` is not enough: a later leader may have written another entry there
+/// (Raft paper, figure 8). A purged index does count, because purged entries and snapshot entries
+/// are both committed. If the log's vote is not `vote`, this returns false and leaves the decision
+/// to openraft.
 fn log_covers(log: &Log, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))

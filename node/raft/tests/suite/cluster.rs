@@ -52,8 +52,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Suspends or resumes the log writer. Waits until the writer is idle first, because a busy one
-    /// would go on to its queued writes without being suspended.
+    /// Suspends or resumes the log writer. This first waits until the writer is idle. A busy writer
+    /// would finish its queued writes before it noticed the suspension.
     pub fn hang(&self, hangs: bool) {
         let mut waiting = self.waiting.lock();
         self.hangs.store(hangs, Ordering::SeqCst);
@@ -244,7 +244,8 @@ impl Node {
         self.replica.leadership().borrow().clone()
     }
 
-    /// Proposes an entry of about `bytes` bytes, which the state machine rejects and the log keeps.
+    /// Proposes an entry of about `bytes` bytes. The state machine rejects the entry's command, so
+    /// only the log grows.
     pub async fn propose(&self, bytes: usize) -> oneshot::Receiver<Result<(), NotDone>> {
         let publish = Publish {
             queue: "nowhere".into(),

@@ -283,8 +283,8 @@ async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
         );
         old.serves().await;
     }
-    // Keeps the follower from answering any probe that the new leader sends before it has the
-    // follower's report.
+    // The new leader may probe the full follower before it has the follower's disk report. Hang the
+    // follower's disk so that such a probe gets no answer.
     full.disk.hang(true);
     old.replica
         .hand_over_to(new.id, Duration::from_secs(5))
@@ -363,7 +363,8 @@ async fn until_some_leader_commits(nodes: &[Node]) {
     panic!("no leader commits");
 }
 
-/// Heartbeat responses must not wait for a slow disk, or a healthy cluster reports `NO_QUORUM`.
+/// Heartbeat responses must not wait for a slow disk. If they did, a healthy cluster would report
+/// `NO_QUORUM`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_with_slow_disks_count_for_quorum_until_they_stall() {
     let log_stall_after = Duration::from_secs(4);
@@ -382,8 +383,8 @@ async fn followers_with_slow_disks_count_for_quorum_until_they_stall() {
         drop(nodes[lead].propose(100).await);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // Outlast the leader's lease, so that it holds only if the followers' heartbeat responses renew
-    // it.
+    // Sleep for longer than the leader's lease. The lease then still holds only if the followers'
+    // heartbeat responses have renewed it.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let reads = || nodes[lead].replica.read_barrier(Duration::from_millis(500));
     let mut read = 0;

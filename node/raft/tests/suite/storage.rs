@@ -25,9 +25,9 @@ struct OnDisk;
 /// The directory that must outlive one test's stores.
 type Guard = TempDir;
 
-/// The suite applies entries that it never appended, but a state flush waits for its entries to be
-/// durable in the log. So the state gets a separate log, to which this wrapper appends each applied
-/// entry.
+/// A state machine that appends each applied entry to a log of its own. openraft's test suite
+/// applies entries that it never appended, and a state flush would wait forever for those entries
+/// to become durable.
 struct LoggedStateMachine {
     machine: StateMachine,
     log: Log,
@@ -209,7 +209,8 @@ async fn reading_purged_entries_for_replication_returns_none() {
     }
 }
 
-/// None of these entries can be decoded, so the search fails if it reads one.
+/// The entries in this test cannot be decoded, so the search for each leader's last entry fails if
+/// it reads any of them.
 #[tokio::test]
 async fn last_log_id_of_each_leader_is_found_without_reading_entries() {
     let (_guard, mut store, _) = OnDisk.build().await.expect("a store");

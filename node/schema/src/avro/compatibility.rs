@@ -123,8 +123,8 @@ impl Checker<'_> {
         let kept = BTreeSet::from_iter(reader.iter().map(|it| &it.name));
         for field in reader {
             self.proofs.charge(1 + field.aliases.len())?;
-            // Ignore an alias that is also the name of a reader's field: that field takes the
-            // writer's value.
+            // Ignore an alias that is also the name of another field in the reader. The writer's
+            // value goes to that other field.
             let aliases = field.aliases.iter().filter(|it| !kept.contains(it));
             let mut names = once(&field.name).chain(aliases);
             let verdict = match names.find_map(|name| written.get(name)) {

@@ -30,7 +30,8 @@ struct Type {
     kind: Kind,
     /// Set for records, enums and fixed types.
     name: Option<Name>,
-    /// The precision and scale of a decimal. No other logical type affects who can read a value.
+    /// The precision and scale, if the type is a decimal. Other logical types are not stored,
+    /// because they do not affect compatibility.
     decimal: Option<(usize, usize)>,
 }
 

@@ -94,8 +94,8 @@ pub(super) fn elements_mut<'a>(
         .flatten()
 }
 
-/// Qualifies `name` with its namespace. A name that has none gets a leading dot, which keeps it
-/// from inheriting an enclosing namespace.
+/// Qualifies `name` with its namespace. A name without a namespace gets a leading dot, so that it
+/// does not inherit the namespace of an enclosing type.
 fn full_name(name: &str, namespace: &str) -> Result<String, InvalidSchema> {
     let full = match name.contains('.') {
         true => name.to_owned(),

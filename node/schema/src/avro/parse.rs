@@ -63,8 +63,9 @@ fn parse_and_normalize(text: &str) -> Result<Value, InvalidSchema> {
     Ok(schema)
 }
 
-/// Renames aliases and defaults to custom attributes, which `apache-avro` does not interpret. It
-/// would copy a whole type for each alias, and expand nested defaults in exponential time.
+/// Renames aliases and defaults to custom attributes, so that `apache-avro` ignores them. Otherwise
+/// the library would copy a whole type for each alias, and expand nested defaults in exponential
+/// time.
 fn hide_costly_attributes(schema: &mut Value) {
     let object = match schema {
         Value::Array(branches) => return branches.iter_mut().for_each(hide_costly_attributes),
@@ -117,7 +118,8 @@ impl Resolver {
             library::Schema::Decimal(decimal) => Some((decimal.precision.get(), decimal.scale)),
             _ => None,
         };
-        // A record's fields may refer to the record, so it is added before them.
+        // Add the type with a placeholder kind before resolving its contents, because a record's
+        // fields may refer to the record itself.
         self.types.push(Type {
             kind: Kind::Null,
             name,

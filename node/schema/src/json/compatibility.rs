@@ -53,8 +53,9 @@ impl<'a> Checker<'a> {
         let Some(attempt) = self.proofs.begin((reader, writer.clone()))? else {
             return Ok(());
         };
-        // Accept an unchanged subschema, which `compare` cannot always prove compatible with
-        // itself. For a union, test that first, because `compare` is slow on large ones.
+        // Accept an unchanged subschema outright, because `compare` cannot always prove a subschema
+        // compatible with itself. `compare` is slow on large unions, so a union is tested for being
+        // unchanged first.
         let node = &self.reader.nodes[reader];
         let is_union = node.has("anyOf") || node.has("oneOf");
         let mut verdict = Ok(());
@@ -144,8 +145,8 @@ impl<'a> Checker<'a> {
             }
             _ => return Ok(()),
         };
-        // An `unevaluated*` keyword depends on all the other keywords, so it passes only if the
-        // whole subschema is unchanged, which `check` tests.
+        // The meaning of an `unevaluated*` keyword depends on all the other keywords, so always
+        // fail here. `check` still accepts the subschema if it is entirely unchanged.
         (!reader.has(unevaluated)).ok_or_else(|| uncheckable_change_error(unevaluated))
     }
 
@@ -254,8 +255,9 @@ impl<'a> Checker<'a> {
             self.check(names, &Writer::of(graph, written).with_types(Types::STRING))
                 .map_err(|error| error.within("(names)"))?;
         }
-        // If a writer's subschema has `additionalProperties`, each unlisted field satisfies either
-        // that or one of the same subschema's `patternProperties`.
+        // If one of the writer's subschemas has `additionalProperties`, each unlisted field
+        // satisfies either that subschema's `additionalProperties` or one of its
+        // `patternProperties`.
         let limiting = parts.iter().find(|part| part.has("additionalProperties"));
         let patterns = limiting.map_or(&[][..], |part| part.named("patternProperties"));
         let additional = limiting.and_then(|part| part.child("additionalProperties"));
@@ -353,8 +355,8 @@ impl<'a> Checker<'a> {
         if writer.types != Types::OBJECT || depth == 0 {
             return Ok(false);
         }
-        // An object that fits both schemas has every field that either requires, so one such field
-        // with disjoint values makes the schemas disjoint.
+        // An object that fits both schemas must have every field that either schema requires. So
+        // the schemas are disjoint if they allow no common value for one of those fields.
         for name in writer.nodes(graph).chain([reader]).flat_map(Node::required) {
             let written = self.writer_values_for_field(writer, name)?;
             for schema in self.subschemas_for_field(self.reader, reader, name)? {

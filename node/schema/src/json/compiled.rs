@@ -6,19 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::node::{Node, NodeId};
 use crate::InvalidSchema;
 
-/// The maximum length of a path of nested or referenced subschemas. Dropping a validator recurses
-/// along it, and could overflow the stack.
+/// The maximum length of a chain of nested or referenced subschemas. Dropping a validator recurses
+/// along such chains, so a longer one could overflow the stack.
 const CHAIN_MAX: usize = 2000;
-/// How many subschemas `jsonschema` may compile in addition to four copies of each.
+/// The limit on compiled subschemas is this number plus four per subschema in the schema.
+/// `jsonschema` may compile one subschema several times.
 const COPIES_MAX: usize = 20_000;
 
 fn children(node: &Node) -> impl Iterator<Item = NodeId> {
     node.subschemas.values().flatten().map(|(_, id)| *id)
 }
 
-/// Rejects a schema in which a path of subschemas could exceed `CHAIN_MAX`. The bound comes from
-/// removing all leaves in rounds: a path has at most one subschema from each round, plus all that
-/// remain because they lead to a cycle.
+/// Rejects a schema in which a chain of subschemas could be longer than `CHAIN_MAX`. To bound the
+/// length, this removes all leaf subschemas, round by round. A chain has at most one subschema from
+/// each round, plus the subschemas that were never removed because they lead to a cycle.
 pub(super) fn check_depth(nodes: &[Node]) -> Result<(), InvalidSchema> {
     let mut parents = vec![Vec::new(); nodes.len()];
     let mut pending = vec![0_usize; nodes.len()];
@@ -53,8 +54,9 @@ struct Resource {
     next: BTreeSet<usize>,
 }
 
-/// Counts the subschemas that `jsonschema` will compile, and fails if there are too many. It
-/// compiles a resource once for each path of resources to it. `uris` has each node's base URI.
+/// Counts the subschemas that `jsonschema` will compile, and fails if there are too many. A
+/// resource is a group of subschemas that share a base URI. The library compiles a resource once
+/// for each chain of resources that leads to it. `uris` has each node's base URI.
 pub(super) fn count_compiled_subschemas(
     nodes: &[Node],
     uris: impl Iterator<Item = impl Ord>,

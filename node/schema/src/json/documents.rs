@@ -9,16 +9,16 @@ use serde_json::Value;
 use crate::InvalidSchema;
 use crate::text::{Import, parse_json};
 
-/// The base URI of a schema without an `$id`. With its own default URI, `jsonschema` does not
-/// follow relative references.
+/// The base URI of a schema without an `$id`. `jsonschema` has a default of its own, but does not
+/// follow relative references from that default.
 pub(super) const ROOT_URI: &str = "schema://registry/";
 /// The maximum total length of the keys and ids on one path through a schema. `jsonschema` stores
 /// that path with every keyword, so a long one multiplies memory use.
 const LOCATION_BYTES_MAX: usize = 2048;
 /// The maximum number of URIs that may resolve to one referenced schema. Each gets its own copy.
 const COPIES_MAX: usize = 4;
-/// The drafts that are tried for a schema without `$schema`. Pydantic omits it and means the first,
-/// while Confluent assumes the second.
+/// The drafts to try, in order, for a schema without `$schema`. Pydantic omits `$schema` and means
+/// draft 2020-12, while Confluent assumes draft 7.
 const DEFAULT_DRAFTS: [&str; 3] = [
     "https://json-schema.org/draft/2020-12/schema",
     "http://json-schema.org/draft-07/schema#",
@@ -45,8 +45,8 @@ pub(super) fn read(text: &str) -> Result<(String, Value), InvalidSchema> {
         check_against_draft(&document)?;
         return Ok((canonical, document));
     }
-    // Try only the newest draft if the schema uses `MODERN_KEYWORDS`. An older draft would ignore
-    // them, and so hide a mistake in one.
+    // Try only the newest draft if the schema uses one of `MODERN_KEYWORDS`. An older draft would
+    // ignore such a keyword, even if it is malformed.
     let is_modern = (MODERN_KEYWORDS.iter()).any(|it| canonical.contains(&format!("\"{it}\":")));
     let drafts = if is_modern { 1 } else { DEFAULT_DRAFTS.len() };
     let mut first_failure = None;
@@ -134,8 +134,8 @@ struct Document {
 struct References(Vec<Document>);
 
 impl Document {
-    /// Whether `uri` refers to this document, by its `$id` or by ending in its name. A suffix is
-    /// enough, because a relative name is resolved against the `$id` of whichever document uses it.
+    /// Whether `uri` equals this document's `$id`, or ends in the document's name. Matching the end
+    /// is enough, because a relative name gets its prefix from the `$id` of the referring document.
     fn matches_uri(&self, uri: &str) -> bool {
         let name = self.name.rsplit("./").next().unwrap_or_default();
         let base = uri.strip_suffix(name.trim_start_matches('/'));

@@ -186,8 +186,8 @@ impl<'r> Builder<'r> {
                 resolver,
                 draft: target_draft,
             };
-            // Check the `$ref` target against the meta-schema. The check of its document skipped it
-            // if it is under a keyword that the draft does not know.
+            // Check the `$ref` target against the meta-schema. The earlier check of the whole
+            // document misses a target that lies under a keyword unknown to the draft.
             if !self.ids.contains_key(&std::ptr::from_ref(target)) {
                 check_subschema(target, target_draft).map_err(|it| it.in_reference(uri))?;
             }
@@ -337,8 +337,8 @@ fn measure_extent(
         extent.width += child.width;
         extent.height = extent.height.max(child.height + 1);
     }
-    // The `unevaluated*` keywords evaluate the subschemas again, to find the fields or items that
-    // those cover.
+    // An `unevaluated*` keyword evaluates the sibling subschemas again, to find out which fields or
+    // items they cover. Count that extra work.
     if node.has("unevaluatedProperties") || node.has("unevaluatedItems") {
         extent.width *= 3;
     }

@@ -17,8 +17,8 @@ use crate::Violation;
 /// its value's path.
 const ERROR_PATH_BYTES_MAX: usize = 1024;
 
-/// The steps to charge for each access to a body. They cover the work that the validator does in
-/// between, which the meter cannot see.
+/// How many steps of the work budget each access to a JSON body costs. The meter sees only these
+/// accesses, so the costs also cover the validator's work between them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Costs {
     pub(super) per_value: usize,

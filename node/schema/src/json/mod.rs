@@ -48,8 +48,8 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
         .backtrack_limit(pattern::FEW_BACKTRACKS)
         .size_limit(pattern::PROGRAM_BYTES_MAX)
         .dfa_size_limit(pattern::CACHE_BYTES_MAX);
-    // Turn off the checks of `contentEncoding` and `contentMediaType`. Only drafts 6 and 7 have
-    // them, and moving a schema to another draft must not change which bodies are valid.
+    // Turn off the checks of `contentEncoding` and `contentMediaType`. Only drafts 6 and 7 make
+    // these checks, and moving a schema to another draft must not change which bodies are valid.
     let encodings = ["base16", "base32", "base32hex", "base64", "base64url"].into_iter();
     let options = encodings.fold(jsonschema::options_for::<Metered>(), |options, name| {
         options.without_content_encoding_support(name)
@@ -59,8 +59,8 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
         .offline()
         .with_base_uri(documents::ROOT_URI)
         .with_registry(&registry)
-        // Do not check `format`: schemas generated from data models declare formats that their own
-        // data violates, such as `date-time` for a time without a zone.
+        // Do not check `format`. A schema generated from a data model often declares a format that
+        // the model's own data violates, such as `date-time` for a time without a zone.
         .should_validate_formats(false)
         .with_pattern_options(key_patterns)
         .with_keyword("pattern", move |_, text, _| patterns.keyword(text))
@@ -123,7 +123,7 @@ fn not_json_error(error: serde_json::Error) -> Violation {
     Violation::new(format!("the body is not JSON: {error}"))
 }
 
-/// When no branch of a union matches, picks the error of the branch that came closest. This is
+/// When no branch of a union matches, picks the error of the branch that came closest. Unions are
 /// common, because schema generators write each optional field as a union with null.
 fn most_specific<'a, 'i>(error: &'a ValidationError<'i>) -> &'a ValidationError<'i> {
     let (ValidationErrorKind::AnyOf { context } | ValidationErrorKind::OneOfNotValid { context }) =

@@ -13,8 +13,9 @@ use serde_json::Value;
 use super::meter::{Metered, MeteredNode};
 use crate::InvalidSchema;
 
-/// The backtracking limit of a first match attempt. The regex engine does not report its work, so
-/// the limits in [`MORE_BACKTRACKS`] are tried, and charged for, only if this one is exceeded.
+/// The backtracking limit of the first attempt to match a pattern. If an attempt exceeds it, the
+/// match is retried with the limits in [`MORE_BACKTRACKS`]. The regex engine does not report its
+/// work, so the limit that was needed serves as the measure of cost.
 pub(super) const FEW_BACKTRACKS: usize = 256;
 const MORE_BACKTRACKS: [usize; 2] = [4096, 16_384];
 pub(super) const PROGRAM_BYTES_MAX: usize = 16 << 20;
@@ -118,8 +119,9 @@ impl Pattern {
         text: &str,
         mut charge: impl FnMut(usize) -> bool,
     ) -> Option<bool> {
-        // Estimate the cost of one pass over the text. At worst it grows with the pattern's size,
-        // but few automaton states are usually active at once, so that part is scaled down.
+        // Estimate the cost of one pass over the text. In the worst case the cost grows with the
+        // pattern's size. Usually few automaton states are active at once, so the pattern's size is
+        // given little weight.
         let scan = 1 + text.len() * (16 + self.positions.min(text.len())) / 128;
         if self.thorough.is_empty() {
             return charge(scan).then(|| self.quick.is_match(text).ok())?;
@@ -135,7 +137,7 @@ impl Pattern {
     }
 
     /// The steps to charge per byte of an object key if this pattern is in `patternProperties`.
-    /// `jsonschema` runs those matches itself, so they cannot be metered.
+    /// This is an estimate: `jsonschema` matches keys itself, so the real work cannot be metered.
     pub(super) fn steps_per_key_byte(&self) -> usize {
         1 + self.positions / 128 + if self.thorough.is_empty() { 0 } else { 16 }
     }

@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::Graph;
 use super::node::{Node, NodeId, Types};
 
-/// A set of values that contains everything the writer may send. Ignoring one of the writer's
-/// keywords only enlarges it, and so never makes an incompatible change look compatible.
+/// A superset of the values that the writer's schema allows. Ignoring one of the writer's keywords
+/// only enlarges the set, and so never makes an incompatible change look compatible.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Writer<'a> {
     /// The writer's subschemas that every value in the set satisfies.
@@ -59,8 +59,8 @@ impl<'a> Writer<'a> {
         Some((text, graph.nodes[id].values.as_ref()?.get(text)?))
     }
 
-    /// Splits the set into cases: by union branch, by `enum` value or by type. Returns `None` once
-    /// it has one type and at most one `enum` value.
+    /// Splits the set into cases: by union branch, by `enum` value or by type. Returns `None` if
+    /// the set cannot be split further, because it has one type and at most one `enum` value.
     pub(super) fn cases<'s>(
         &'s self,
         graph: &'a Graph,

@@ -97,7 +97,8 @@ fn check_type(
 ) -> Result<(), Incompatible> {
     let is_readable = match (read.kind(), written.kind()) {
         (Kind::Message(reader), Kind::Message(writer)) => {
-            // A map's entry type is named after its field, which may be renamed.
+            // Two map entry types match even if their names differ. An entry type is named after
+            // its map field, and fields may be renamed.
             let is_same = reader.full_name() == writer.full_name()
                 || reader.is_map_entry() && writer.is_map_entry();
             pending.push((reader, writer));
@@ -145,7 +146,8 @@ fn encoding_of(kind: &Kind) -> Kind {
     }
 }
 
-/// A oneof keeps only its last field, so the writer must not be able to set two of them.
+/// Checks that the writer cannot set two fields that belong to one oneof in the reader. The reader
+/// would keep only the last of them.
 fn check_oneofs(
     reader: &MessageDescriptor,
     writer: &MessageDescriptor,
@@ -155,8 +157,9 @@ fn check_oneofs(
         let Some((oneof, written)) = oneof_of(&read).zip(writer.get_field(read.number())) else {
             continue;
         };
-        // Identify the writer's oneof by its name, or the field if it is in none. These cannot
-        // collide, because a message's fields and oneofs share one namespace.
+        // `source` is the name of the writer's oneof, or the field's own name if the field is in no
+        // oneof. The two kinds of name cannot collide, because a message's fields and oneofs share
+        // one namespace.
         let source = oneof_of(&written).map_or_else(|| written.name().into(), name_of);
         if *sources
             .entry(name_of(oneof))

@@ -14,8 +14,8 @@ use crate::text::Import;
 /// The file name given to the schema being compiled. It cannot collide with an import, whose path
 /// must be relative.
 const ROOT: &str = "/schema.proto";
-/// The maximum length of a full name. Each declaration stores its own, so a long package name would
-/// multiply the schema's size.
+/// The maximum length of a declaration's fully qualified name. Each declaration stores its full
+/// name, so a long package name would multiply the schema's size.
 const NAME_BYTES_MAX: usize = 512;
 
 pub(super) fn compile(text: &str, imports: &[Import<'_>]) -> Result<FileDescriptor, InvalidSchema> {
@@ -83,8 +83,8 @@ fn error_at_line(index: Option<usize>, error: impl std::fmt::Display) -> Invalid
     }
 }
 
-/// Keeps only the standard options with plain values. `prost-reflect` parses other values with
-/// unlimited recursion, and none of them affects the encoding.
+/// Drops all options except standard ones with plain values. `prost-reflect` would parse other
+/// values with unlimited recursion. The dropped options do not affect the encoding.
 macro_rules! drop_custom_options {
     ($declaration:expr) => {
         if let Some(options) = &mut $declaration.options {

@@ -84,8 +84,8 @@ impl Schema {
             }
             readings.dedup_by(|one, other| one.0 == other.0);
         }
-        // Also try the payload as a message without indexes, unless its first byte is below 8,
-        // which is never a field tag.
+        // Also try the payload as a message without Confluent's indexes. Skip that if the first
+        // byte is below 8, since no field tag is that small.
         if payload.first().is_none_or(|byte| *byte >= 8) {
             readings.push((self.first_message()?, payload));
         }

@@ -110,8 +110,9 @@ impl Printer {
         self.print_reserved_names(&message.reserved_name);
     }
 
-    /// Prints the nested types that precede the one that a map or group in `fields` declares
-    /// implicitly. The order must be kept, because bodies identify their type by its index.
+    /// If `fields` has a map or a group, prints the nested types that come before its implicitly
+    /// declared type. Nested types must keep their order, because a message body identifies its
+    /// type by index.
     fn print_preceding_types(
         &mut self,
         fields: &[FieldDescriptorProto],

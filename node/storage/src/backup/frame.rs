@@ -4,8 +4,8 @@
 pub(crate) const MAGIC: &[u8] = b"quorate backup\n";
 /// The size of a frame's kind and length fields.
 pub(crate) const HEADER_BYTES: usize = 5;
-/// The frame size limit, which bounds a reader's memory. It exceeds a chunk that holds the largest
-/// row.
+/// The frame size limit, which bounds a reader's memory. Even a chunk that holds the largest
+/// possible row fits in one frame.
 pub(crate) const BYTES_MAX: usize = 2 * quorate_machine::limits::ENTRY_BYTES_MAX;
 
 pub(crate) const HEAD: u8 = 1;

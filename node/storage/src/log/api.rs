@@ -23,8 +23,8 @@ impl Log {
         self.core.shard
     }
 
-    /// The index of the first record that can be read, or where the next record goes if there is
-    /// none.
+    /// The index of the first record that can be read. If the log is empty, the index that the next
+    /// record will have.
     pub fn first(&self) -> u64 {
         let memory = self.core.memory.read();
         if memory.has_records() {
@@ -307,8 +307,8 @@ impl Log {
         }
     }
 
-    /// The last record to purge so that about `keep_bytes` remain on disk, and no less if the log
-    /// has that much. `None` if nothing can be purged. Only durable records are candidates.
+    /// The last record that can be purged while leaving at least `keep_bytes` of log on disk.
+    /// `None` if nothing can be purged. Only durable records are candidates.
     pub fn index_leaving(&self, keep_bytes: u64) -> Option<LogId> {
         let memory = self.core.memory.read();
         let queued = self.queued_bytes();
@@ -317,8 +317,8 @@ impl Log {
             .flushed
             .map(|id| id.index)
             .min(memory.last.map(|id| id.index))?;
-        // Everything before a record can be purged if at least `keep_bytes` remain from that record
-        // on.
+        // Count the records that have at least `keep_bytes` between them and the end of the log.
+        // Everything before the last such record can be purged.
         let live = self.core.live.read();
         let enough = memory
             .index

@@ -33,13 +33,14 @@ const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QBAT";
 /// The largest write buffer that is kept for the next batch. A larger one is freed after use.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
-/// The most that is read ahead at once when records are small or every block is scanned.
+/// The largest read-ahead, in bytes. It is used when records are small, and when recovery scans
+/// every block.
 const WINDOW_BYTES: u64 = 2 << 20;
-/// The payload size that turns off read-ahead. After skipping such a payload, only two blocks are
-/// read, since the next payload is probably large too.
+/// Skipping a payload of at least this size turns off read-ahead, because the next payload is
+/// probably large too. Only two blocks are then read.
 const SKIP_BYTES: u64 = 32 << 10;
 
-/// The values that link the next batch to the previous one, which recovery verifies.
+/// The values that link the next batch to the previous one. Recovery verifies these links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Chain {
     /// The next batch's sequence number.
@@ -175,8 +176,8 @@ impl Header {
     }
 }
 
-/// Reads a segment front to back through a sliding window. It bypasses the page cache, which would
-/// read ahead into the payloads.
+/// Reads a segment front to back through a sliding window. Reads bypass the page cache, because the
+/// kernel's read-ahead would also load the payloads that recovery skips.
 pub(crate) struct Window<'a> {
     pub segment: &'a Segment,
     bytes: Pages,
@@ -322,8 +323,8 @@ impl<'a> Window<'a> {
         }))
     }
 
-    /// The offset of the first valid batch at or after `from` whose sequence number is higher than
-    /// the one that `chain` expects next.
+    /// Searches from offset `from` for a valid batch with a higher sequence number than `chain`
+    /// expects next. Returns the offset of the first such batch.
     ///
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].

@@ -149,7 +149,8 @@ fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
     }
 }
 
-/// The batch that replaces a torn one may have a different size, and so go to another segment.
+/// After recovery, the next batch may go to another segment than the torn batch did, so it does not
+/// always overwrite the torn batch.
 #[test]
 fn torn_batch_does_not_reappear_after_later_appends() {
     let mut wrong = Vec::new();

@@ -22,16 +22,17 @@ use crate::preallocate::is_full;
 
 /// A new segment's size is the log's size divided by this.
 const SEGMENT_SIZE_DIVISOR: u64 = 8;
-/// By how many segments the log's files can exceed its size limit: the purged part of the first
-/// segment, the unused part of the last, the spare segment, and appends before the next purge.
+/// The number of segments by which the log's files can exceed the log's size limit. One each is for
+/// the purged part of the first segment, the unused part of the last, the spare segment, and the
+/// appends before the next purge.
 const OVERSHOOT_SEGMENTS: u64 = 4;
 /// Segments allocated ahead of need may use at most the volume's free space divided by this.
 const VOLUME_SHARE_DIVISOR: u64 = 16;
 /// If there is no spare segment, this many bytes at the end of the last segment are reserved for
 /// operations that free space.
 const RESERVED_TAIL_BYTES: u64 = 256 << 10;
-/// Upcoming blocks are zero-filled in advance only after batches up to this size. That saves file
-/// system metadata writes, whose cost is negligible for larger batches.
+/// Upcoming blocks are zero-filled in advance only after batches up to this size. Zero-filling
+/// saves later writes a file system metadata update. For larger batches, the saving is negligible.
 const SHORT_BYTES: u64 = 16 << 10;
 /// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such
 /// batches.
@@ -106,15 +107,15 @@ impl Files {
     }
 
     /// Ensures that the last segment has space for a batch of `bytes` and a segment summary of
-    /// `summary` bytes, moving to another segment if necessary. `frees` lets a batch without
-    /// records, such as a purge, use the reserve.
+    /// `summary` bytes, moving to another segment if necessary. If `frees` is set, the batch has no
+    /// records (a purge, for example) and may use the reserved space.
     pub fn ensure_space(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
         self.erase_torn()?;
         {
             let live = self.live.read();
             let len = live.last().map_or(0, |last| last.len);
-            // Without a spare segment, the end of this one is reserved for operations that free
-            // space.
+            // If there is no spare segment, reserve the end of the last segment for operations that
+            // free space.
             let kept = if self.free.is_empty() {
                 RESERVED_TAIL_BYTES.min(len / 4)
             } else {
@@ -148,8 +149,8 @@ impl Files {
         Ok(())
     }
 
-    /// Deletes a free segment that is too small for a batch, to make space for a larger one.
-    /// Returns false if there is none besides the reserved spare.
+    /// Deletes a free segment that is too small for a batch of `bytes`, to make space for a larger
+    /// segment. The last free segment is kept as the spare. Returns whether a segment was deleted.
     fn remove_undersized_segment(&mut self, bytes: u64) -> Result<bool, Failure> {
         let shorter = self
             .usable_free_segments(0)
@@ -175,8 +176,8 @@ impl Files {
         Ok(())
     }
 
-    /// The indexes of the free segments that hold at least `bytes`. Skips segments that were just
-    /// released and that a reader still uses.
+    /// The indexes of the free segments that hold at least `bytes`. A segment that was just freed
+    /// is skipped while a reader still uses it.
     fn usable_free_segments(&self, bytes: u64) -> impl Iterator<Item = usize> {
         let fits = move |(_, segment): &(usize, &Arc<Segment>)| {
             segment.len >= bytes && Arc::strong_count(segment) == 1
@@ -236,9 +237,9 @@ impl Files {
         self.free.iter().map(|free| free.len).sum()
     }
 
-    /// How much free segment space to keep: what the log will need before the next purge. A purge
-    /// leaves half of the log, which then overshoots its limit by a few segments. Space for that
-    /// overshoot is kept too, unless the volume is low on space.
+    /// How many bytes of free segments to keep: enough for the log to grow until the next purge. A
+    /// purge halves the log, so the log will double again. It may also overshoot its limit by a few
+    /// segments. Space for the overshoot is kept only if the volume has plenty.
     fn free_bytes_max(&self) -> u64 {
         let held = self.live.read().bytes();
         let spare = self.room.disk_free_bytes() / VOLUME_SHARE_DIVISOR;
@@ -330,8 +331,8 @@ impl Files {
     }
 }
 
-/// Erases the first batch of a segment before reuse. Otherwise, if the next write were torn or
-/// lost, recovery would mistake the segment for its earlier use.
+/// Erases the first batch of a segment before the segment is reused. If the old batch stayed and
+/// the next write were torn or lost, recovery would take the segment's old contents for current.
 fn erase_first_batch(segment: &Segment) -> Result<(), Failure> {
     if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] || planted(Bug::FormerUseStays) {
         return Ok(());

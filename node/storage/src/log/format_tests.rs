@@ -67,8 +67,8 @@ fn assert_refused(dir: &Path, shard: ShardId, other: ShardId) {
     assert!(segment_bytes(dir) == before);
 }
 
-/// Writes and closes a log with five records in one segment, of which an interim summary covers
-/// four. Block 0 has the initial batch, and block 6 the empty batch written on close.
+/// Writes and closes a log with five records in one segment. An interim segment summary covers four
+/// of the records. Block 0 has the initial batch, and block 6 the empty batch written on close.
 fn five_records() -> tempfile::TempDir {
     let tmp = tempfile::tempdir().unwrap();
     with_log(tmp.path(), SHARD, async |log| append(log, 1, 0..5).await).unwrap();

@@ -108,8 +108,8 @@ fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
         volume.0.store(0, Ordering::Relaxed);
         let last = fill(&log, last + 2).await;
         assert!(log.room().waiting);
-        // The purge overtakes the blocked append and frees segments for it, although the volume is
-        // full.
+        // The volume is full, so the last append is blocked. The purge overtakes that append and
+        // frees segments for it.
         log.purge(id(1, last - 5)).unwrap();
         tokio::time::timeout(Duration::from_secs(20), log.wait_durable(last + 1))
             .await
@@ -127,8 +127,8 @@ fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
     });
 }
 
-/// The total segment size in MiB after each purge of a log that overshoots its 16 MiB limit further
-/// each time.
+/// Repeatedly fills and purges a log, overshooting its 16 MiB limit further each time. Returns the
+/// total size of the segments in MiB after each purge.
 async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
     let tmp = tempfile::tempdir().unwrap();
     let volume = Small(Arc::new(volume_bytes.into()));

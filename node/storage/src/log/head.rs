@@ -29,7 +29,8 @@ pub(crate) struct Head {
     /// The checksum of `last`.
     pub last_sum: u64,
     pub purged: Option<LogId>,
-    /// The checksum of the last purged record, which the first remaining record's header repeats.
+    /// The checksum of the last purged record. The first remaining record links to it in its
+    /// header.
     pub purged_sum: u64,
     pub committed: Option<LogId>,
     pub vote: Option<Vote>,

@@ -88,9 +88,9 @@ impl Index {
         self.places.partition_point(predicate) as u64
     }
 
-    /// Adds a written record, replacing any with the same or a later index, which were truncated.
-    /// If the new record leaves a gap, the index is cleared first, because all earlier records were
-    /// purged.
+    /// Adds the location of a written record. Indexed records with the same or a later log index
+    /// were truncated, so they are dropped. If the new record leaves a gap, all earlier records
+    /// were purged, so they are dropped too.
     pub fn push(&mut self, id: LogId, place: Place) {
         if id.index > self.end() || id.index < self.start {
             self.clear();

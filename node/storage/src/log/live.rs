@@ -29,8 +29,8 @@ impl Live {
         self.last_number()
     }
 
-    /// Removes the last segment if no batch could be written to it. Keeping it would leave a gap in
-    /// the segment numbers on disk.
+    /// Removes the last segment if no batch could be written to it. An empty segment stores no
+    /// number on disk, so keeping it would leave a gap in the segment numbers that recovery finds.
     pub fn pop_empty(&mut self) -> Option<Arc<Segment>> {
         if self.at == 0 {
             self.segments.pop_back().map(|(segment, _)| segment)

@@ -157,7 +157,8 @@ impl Log {
             Arc::clone(runner),
         );
         if !identity.voted {
-            // Write an initial batch, so that a log without batches always means data loss.
+            // Write an initial batch. If a later start finds a log without batches, data must have
+            // been lost.
             writer.begin()?;
             dir.mark_voted()?;
         }

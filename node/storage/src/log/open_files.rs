@@ -15,8 +15,8 @@ pub(super) const OPEN_SEGMENTS_MAX: usize = 16;
 /// Device and inode.
 pub(super) type FileId = (u64, u64);
 
-/// The descriptors of a segment. Writes are synchronous, so closing them loses neither data nor an
-/// error.
+/// The file descriptors of a segment. They can be closed at any time without losing data or a write
+/// error, because all writes are synchronous.
 #[derive(Debug)]
 pub(super) struct Handles {
     pub id: FileId,

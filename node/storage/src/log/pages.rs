@@ -10,8 +10,9 @@ const HUGE_BYTES: usize = 2 << 20;
 /// Buffers up to this size use ordinary pages.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// A page-aligned buffer. A large one uses huge pages if available, so that the disk gets one
-/// contiguous region instead of one per 4 KiB. This doubled a virtual disk's throughput (ADR 13).
+/// A page-aligned buffer. A large buffer uses huge pages if available, so that a write passes the
+/// disk one contiguous memory region instead of one per 4 KiB. Huge pages doubled a virtual disk's
+/// throughput (ADR 13).
 pub(crate) struct Pages {
     map: MmapMut,
     used: Range<usize>,

@@ -103,8 +103,8 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
     else {
         return Err(bad("invalid record header"));
     };
-    // Every version checksums the version field in the same way, so corruption is not mistaken for
-    // a newer format.
+    // Verify the checksum before the version, so that a corrupt version field is not mistaken for a
+    // newer format. All versions compute the checksum in the same way.
     if compute_checksum(h, payload) != header.checksum && !planted(Bug::ChecksumIgnored) {
         return Err(bad("checksum mismatch"));
     }

@@ -78,7 +78,8 @@ pub(crate) fn recover(
         }
     }
     let torn = scan.finish_last_batch()?;
-    // The remaining segments precede a gap in the numbering, so they were already purged.
+    // The segments still in `numbered` lie before a gap in the segment numbers. They are no longer
+    // part of the log: their records were purged.
     let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
     scan.check_end(&free, &released)?;
     check_records_match_head(
@@ -138,8 +139,8 @@ struct Scan<'a> {
     ends: Vec<u64>,
     head: Head,
     index: Index,
-    /// The last batch read and its offset. It is accepted only once another batch follows or its
-    /// payloads are verified.
+    /// The last batch read and its offset. This batch may be torn, so it is accepted only once
+    /// another batch follows it or its payloads are verified.
     last: Option<(Found, u64)>,
     /// A segment dropped because its only batch was torn.
     dropped: Option<Arc<Segment>>,
@@ -247,7 +248,8 @@ impl<'a> Scan<'a> {
         self.head = head;
     }
 
-    /// Refuses the data of another shard, which would be lost when its segment is reused.
+    /// Fails if the log holds data of another shard. Opening the log would destroy that data,
+    /// because segments are reused.
     fn reject_other_shard_data(&self, found: ShardId) -> Result<(), Error> {
         if is_stray(found, self.shard) {
             return Ok(());
@@ -289,8 +291,8 @@ impl<'a> Scan<'a> {
         Ok(Some(torn))
     }
 
-    /// Whether the last segment has its final summary, which is written when the log moves to
-    /// another segment.
+    /// Whether the last segment found has a final summary. A final summary is written only when the
+    /// log moves on to another segment.
     fn last_segment_has_final_summary(&self) -> Result<bool, Error> {
         let Some(last) = self.segments.back() else {
             return Ok(false);
@@ -299,7 +301,8 @@ impl<'a> Scan<'a> {
             .is_some_and(|summary| summary.is_final && summary.next.number >= self.chain.number))
     }
 
-    /// Fails if a later batch exists beyond the end of the log, which would mean corruption.
+    /// Fails if a valid batch with a later number exists beyond the recovered end of the log. Such
+    /// a batch shows that the log was cut short by corruption, not by a torn write.
     fn check_end(&self, free: &[Arc<Segment>], released: &[Arc<Segment>]) -> Result<(), Error> {
         if planted(Bug::CutAtDamage) {
             return Ok(());
@@ -314,8 +317,9 @@ impl<'a> Scan<'a> {
             && self.last_segment_has_final_summary()?
             && !planted(Bug::ContinuationIgnored)
         {
-            // The log moved on to another segment. If the disk lost that segment's first writes, it
-            // looks like an older segment, so search those too.
+            // The log moved on to a segment that recovery did not find. If the disk lost the first
+            // writes to a reused segment, that segment still looks old, so search the old segments
+            // too.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }
         for (segment, end) in last

@@ -167,9 +167,9 @@ impl Segment {
         file.write_all_at(&end, len)
     }
 
-    /// The offset and length of the unwritten range after `at` that should be zero-filled now, if
-    /// any. Zero-filling in advance helps because a block's first write also updates file metadata,
-    /// which takes longer than writing a small batch.
+    /// The offset and length of the never-written range after `at` to zero-fill now, if any. The
+    /// first write to a block also updates file metadata, which takes longer than writing a small
+    /// batch. Zero-filling in advance spares later batches that delay.
     pub fn unwritten_ahead(&self, at: u64) -> Option<(u64, usize)> {
         let written = self.written.load(Ordering::Relaxed).max(at);
         if written >= self.len || written > at + AHEAD_BYTES / 4 {

@@ -44,8 +44,9 @@ pub(crate) struct Summary {
     pub is_final: bool,
     /// Where the last batch ends.
     pub end: u64,
-    /// The number and checksum link that the batch after this summary must have. Finding that batch
-    /// is the only proof that the summary is not left over from an earlier use of the segment file.
+    /// The sequence number and previous checksum that the next batch must have. A reused segment
+    /// file may still hold an old summary, so a summary is trusted only if this next batch is
+    /// found.
     pub next: Chain,
     pub head: Head,
     pub records: Vec<(LogId, Place)>,
@@ -102,8 +103,8 @@ fn summary_checksum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 
     )
 }
 
-/// Reads the summary of segment `number`; `None` if it has no valid one. It may be left over from
-/// an earlier use of the segment; see [`Summary::next`].
+/// Reads the summary of segment `number`; `None` if there is no valid one. The summary may be left
+/// over from an earlier use of the segment file; see [`Summary::next`].
 ///
 /// # Errors
 /// [`Error::Disk`].
@@ -153,8 +154,8 @@ pub(crate) fn read(
     }))
 }
 
-/// Decodes the log metadata and record locations of `shard` from a summary. `None` if another shard
-/// has data, so that recovery reads the batches and refuses the log.
+/// Decodes the log metadata and record locations of `shard` from a segment summary. Returns `None`
+/// if the summary lists data of another shard. Recovery then reads the batches and refuses the log.
 fn decode_shard_part(
     mut body: &[u8],
     shard: ShardId,

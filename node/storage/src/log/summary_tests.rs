@@ -93,8 +93,8 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// The log fills three segments and part of a fourth. Only the second and the third have both their
-/// own summary and one in the preceding segment.
+/// The log fills three segments and part of a fourth. Checksums are skipped only in a segment that
+/// has a summary and whose predecessor has one too: here, the second and the third.
 #[test]
 fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     let tmp = tempfile::tempdir().unwrap();
@@ -138,7 +138,7 @@ fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// Simulates a crash before a reused segment file got its new summary, so that it still has the
+/// Simulates a crash before a reused segment file got its new summary. The file then still has the
 /// summary from its earlier use.
 #[test]
 fn stale_segment_summary_is_ignored() {

@@ -58,8 +58,9 @@ pub struct Vote {
     pub committed: bool,
 }
 
-/// Whether data of `owner` may be ignored in the log of `shard`. Older releases wrote data of
-/// shard 0 into a data shard's log when a node was started on that shard's own directory.
+/// Whether data of the shard `owner` may be ignored in the log of `shard`. Older releases could
+/// write data of shard 0 into a data shard's log. That happened when a node was started with the
+/// shard's subdirectory as its data directory.
 pub(crate) fn is_stray(owner: ShardId, shard: ShardId) -> bool {
     owner == 0 && shard != 0
 }

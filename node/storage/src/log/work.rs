@@ -16,7 +16,8 @@ pub(crate) struct Work<'a> {
     pub records: Vec<([u8; HEADER_BYTES], &'a Record)>,
     /// The checksum of each record.
     pub checksums: Vec<u64>,
-    /// The records that this batch adds and does not truncate again, with their checksums.
+    /// The ids and checksums of the records that this batch adds. Records that a later job in the
+    /// same batch truncates are removed.
     new: Vec<(LogId, u64)>,
     /// Whether records are purged or truncated, which may free segments.
     pub frees: bool,

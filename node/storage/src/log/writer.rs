@@ -48,7 +48,7 @@ pub(crate) struct Writer {
     summary: Option<(Arc<Segment>, Vec<u8>)>,
     /// The number of records in the last segment that no summary covers.
     unsummarized: u64,
-    /// Whether the last batch only repeats the log metadata, so that losing it would be harmless.
+    /// Whether the last batch only repeats the log metadata. Losing such a batch would be harmless.
     sealed: bool,
     queue: mpsc::UnboundedReceiver<Job>,
     /// Jobs that were taken from the queue and are not in a batch yet.
@@ -83,8 +83,8 @@ impl Writer {
         runner: Arc<dyn DiskRunner>,
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
-        // Make a segment summary due at once; a node that keeps restarting might otherwise never
-        // write one.
+        // If the last segment has data, make its summary due at the first write. Otherwise a node
+        // that keeps restarting might never write a summary.
         let unsummarized =
             core.options.summary_records * u64::from(files.live.read().write_offset() > 0);
         Writer {
@@ -110,8 +110,8 @@ impl Writer {
     pub fn begin(&mut self) -> Result<(), Error> {
         let core = Arc::clone(&self.core);
         let mut work = Work::empty(&core, self.head);
-        // The log may already hold data although the identity file says that it is new. This batch
-        // may start a new segment, so it must then repeat the log metadata.
+        // The log may already hold data although the identity file says that the node is new. In
+        // that case, repeat the log metadata, because this batch may start a new segment.
         work.writes_head = !self.head.is_blank();
         self.write_batch(&mut work)
             .map_err(|failure| match failure {
@@ -216,8 +216,8 @@ impl Writer {
         let votes = batch.iter().any(|job| matches!(job, Job::Vote { .. }));
         let finish = || batch.into_iter().for_each(|job| job.finish(Ok(())));
         quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
-        // The jobs are complete, so what follows delays none of them. If it runs out of disk space,
-        // the next batch handles that.
+        // The jobs are complete, so the housekeeping below delays none of them. Running out of disk
+        // space here is ignored: the next batch will wait for space.
         if votes && let Err(Failure::Fatal(error)) = self.seal() {
             return Err(self.stop(error));
         }
@@ -261,8 +261,8 @@ impl Writer {
         (live.last_number(), live.write_offset())
     }
 
-    /// Writes `work` as one batch. `work` must include the log metadata unless that is blank,
-    /// because the segments with earlier copies may be released.
+    /// Writes `work` as one batch. Segments with earlier copies of the log metadata may be
+    /// released, so `work` must include the metadata unless the metadata is blank.
     fn write_batch(&mut self, work: &mut Work) -> Result<(), Failure> {
         let bytes = batch::padded_len(usize::from(work.writes_head), work.record_bytes());
         let before = self.end_of_log();
@@ -410,8 +410,8 @@ impl Writer {
                 }
             }
         }
-        // Write any pending summary now: until then its segment cannot be reused, and it may be the
-        // only free space.
+        // Write any pending segment summary now. A segment cannot be reused while its summary is
+        // pending, and that segment may be the only free space.
         self.write_summary();
         Ok(())
     }

@@ -18,8 +18,9 @@ use crate::map::{Failure, Map};
 const LATER: Duration = Duration::from_secs(2);
 
 impl Flusher {
-    /// Creates the LMDB environment for an incoming snapshot. A new snapshot replaces a partial
-    /// one, whose sender has given up, but not a complete one.
+    /// Creates the LMDB environment for an incoming snapshot. A partly received snapshot is
+    /// discarded, because its sender has given up. Fails if a complete snapshot awaits
+    /// installation.
     pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
         if self.is_complete {
             return Err(Error::SnapshotWaits {
@@ -145,8 +146,8 @@ impl Flusher {
         Ok(fresh)
     }
 
-    /// Retries `write` until it succeeds, growing the map as needed. If space runs out, waits when
-    /// `at_the_end` of the snapshot, and fails otherwise.
+    /// Retries `write` until it succeeds, growing the LMDB map as needed. If space runs out, this
+    /// fails, unless `at_the_end` is set: the final writes of a snapshot wait for space.
     pub(super) async fn write(
         &self,
         fresh: &mut Fresh,
@@ -173,8 +174,8 @@ impl Flusher {
         Ok(())
     }
 
-    /// Converts a write failure. A lack of space only aborts the snapshot, which can be resent, but
-    /// a disk failure stops the state.
+    /// Converts a failure to write a snapshot into an error. A disk failure also stops the state
+    /// store. A lack of space only aborts the snapshot, since the leader can resend it.
     fn handle_failure(&self, fresh: &Fresh, failure: Failure) -> Error {
         match failure {
             Failure::Fatal(error @ Error::BadChunk { .. }) => error,

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use super::State;
 use super::overlay::Overlay;
 
-/// The keys that were written or deleted since they were last taken. Dropping it ends the
-/// collection.
+/// The keys that were written or deleted since the last call to `take`. Dropping this value stops
+/// collecting keys.
 pub struct Changes(Arc<Collected>);
 
 /// The changed keys collected so far; `None` if the set is incomplete, as after an overflow.
@@ -34,8 +34,8 @@ impl State {
 }
 
 impl Changes {
-    /// Takes the keys changed since the last call. If the caller holds a state reader, they are
-    /// exactly the changes that this reader sees. `None` if there were too many, or if a snapshot
+    /// Takes the keys changed since the last call. While the caller holds a `StateReader`, the keys
+    /// match that reader's view exactly. Returns `None` if too many keys changed, or if a snapshot
     /// has replaced the state.
     pub fn take(&self) -> Option<BTreeSet<Bytes>> {
         let mut keys = self.0.0.lock();

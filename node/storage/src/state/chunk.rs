@@ -88,8 +88,8 @@ pub(crate) fn for_each_row(
 mod tests {
     use super::*;
 
-    /// The chunk format must not change, because nodes of other versions must be able to install
-    /// it.
+    /// The chunk format must not change, because nodes of different versions send each other
+    /// snapshots.
     #[test]
     fn chunk_encoding_is_stable() {
         let mut filling = Filling::new(0);

@@ -151,9 +151,9 @@ impl Flusher {
         Ok(())
     }
 
-    /// Copies some message bodies from the log into their rows, and returns whether more remain.
-    /// Gives up if space runs out, because waiting would block the next flush, which may free
-    /// space.
+    /// Copies some message bodies from the log into their rows, and returns whether more remain. If
+    /// space runs out, this gives up instead of waiting. Waiting would block the next flush, and
+    /// that flush may free space.
     async fn try_move_bodies_from_log(&self, upto: u64) -> Result<bool, Error> {
         match self.move_bodies_from_log(upto) {
             Ok(more) => Ok(more),

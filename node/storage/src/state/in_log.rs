@@ -17,8 +17,8 @@ use crate::error::Error;
 use crate::log::Log;
 use crate::map::{FillError, Map};
 
-/// The smallest body that stays in the log. A smaller one is stored in its row, because a reference
-/// would take about as much space.
+/// The minimum size of a message body that stays in the Raft log. A smaller body is stored in its
+/// row, because a reference to the log would take about as much space as the body.
 const BYTES_MIN: usize = 256;
 
 /// A value's location in the log.
@@ -69,8 +69,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// The location of `value` in this entry, if it is a slice of the entry and a message body.
-    /// Only bodies qualify, because other rows may be rewritten.
+    /// The location of `value` in this log entry, if `value` is a message body and a slice of the
+    /// entry's payload. Other rows may be rewritten, so they never point into the log.
     pub fn place(&self, key: &[u8], value: &Bytes) -> Option<Place> {
         let offset = (value.as_ptr() as usize).checked_sub(self.payload.as_ptr() as usize)?;
         let inside = offset + value.len() <= self.payload.len();
@@ -92,7 +92,8 @@ pub(crate) fn is_body(key: &[u8]) -> bool {
     key.first() == Some(&(Table::Body as u8))
 }
 
-/// The part of the Raft log that holds message bodies for rows on disk, and so cannot be purged.
+/// The part of the Raft log that cannot be purged, because rows on disk point to message bodies in
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Needed {
     /// The lowest log index that a row references.
@@ -132,8 +133,8 @@ pub(crate) fn first(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
         .transpose()
 }
 
-/// The rows whose bodies are in log records up to index `upto`, oldest first, until the bodies
-/// total `max_bytes`.
+/// Lists the rows whose message bodies are in log records up to index `upto`, oldest first. Stops
+/// once the listed bodies total `max_bytes`.
 pub(crate) fn oldest_references(
     map: &Map,
     txn: &RoTxn,

@@ -75,9 +75,9 @@ impl Installer {
     }
 
     /// Accepts the next chunk, and returns once it is buffered or written, but not yet synced. At
-    /// most one group of chunks is buffered and one is being written. A future dropped after its
-    /// first poll has still accepted the chunk, and [`end`](Installer::end) then reports the
-    /// result.
+    /// most one group of chunks is buffered and one is being written. If this future is dropped
+    /// after its first poll, the chunk is still accepted, and [`end`](Installer::end) reports any
+    /// write error.
     ///
     /// # Errors
     /// [`Error::BadChunk`] if it is corrupt or its keys are out of order,
@@ -113,8 +113,8 @@ impl Installer {
         .await
     }
 
-    /// Waits for the write that a dropped [`chunk`](Installer::chunk) has begun, if any. Cancel
-    /// safe.
+    /// Waits for the write that a cancelled call to [`chunk`](Installer::chunk) left in progress,
+    /// if any. Cancel safe.
     async fn wait_for_write(&mut self) -> Result<(), Error> {
         let Some(pending) = &mut self.pending else {
             return Ok(());
@@ -161,7 +161,8 @@ impl Installer {
 }
 
 /// A completely received snapshot. No other snapshot can start until this one is installed or
-/// dropped, because Raft changes its log beforehand and stops if the installation then fails.
+/// dropped. Raft changes its log before it installs a snapshot, and would stop if the snapshot had
+/// been replaced meanwhile.
 pub struct Arrived(Installer);
 
 impl Arrived {

@@ -227,8 +227,8 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
     });
 }
 
-/// Without this rejection, a follower with a slow disk could pass Raft a snapshot that another one
-/// has replaced.
+/// If a new snapshot could replace a complete one, a follower with a slow disk could ask Raft to
+/// install a snapshot that no longer exists.
 #[test]
 fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
     runtime().block_on(async {

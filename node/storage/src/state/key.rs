@@ -80,8 +80,9 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The generated keys share a prefix that ends near `HEAD_BYTES`, and often differ only by
-        /// trailing zeros, which the inline padding could hide.
+        /// Both keys share a prefix of around `HEAD_BYTES`, and often differ only by trailing
+        /// zeros. Short keys are padded with zeros, so a wrong comparison would treat such keys as
+        /// equal.
         #[test]
         fn keys_sort_bytewise(
             both in vec(0..2_u8, 0..48),

@@ -46,8 +46,9 @@ pub(crate) struct Disk<'a> {
 }
 
 impl<'a> Disk<'a> {
-    /// Creates the disk level. The caller must keep `levels` locked while this value exists, so
-    /// that the merged view stays consistent although the transaction opens later.
+    /// Creates a view of the rows on disk. Its LMDB transaction opens only at the first read. The
+    /// caller must keep `levels` locked while this value exists, so that the disk still matches the
+    /// overlays then.
     pub fn new(core: &'a Core, levels: &Levels) -> Disk<'a> {
         Disk {
             core,

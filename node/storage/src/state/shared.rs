@@ -36,13 +36,13 @@ pub(crate) struct Core {
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
     pub decompressed: super::decompressed::Decompressed,
-    /// The first log index that each outgoing snapshot needs, with a reference count.
+    /// For each log index from which outgoing snapshots need the log, the number of such snapshots.
     pub held: Mutex<BTreeMap<u64, usize>>,
     /// The extra bytes that LMDB would need if all rows were flushed and all message bodies were
     /// copied from the log.
     pub owed: AtomicU64,
-    /// Like `owed`, but without the bodies in the log. They already occupy the volume, and are
-    /// copied only if there is space.
+    /// Like `owed`, but without the message bodies in the log. Those bodies already occupy the
+    /// volume, and are copied into LMDB only if there is space.
     pub unflushed: AtomicU64,
     /// Incremented whenever a flush may have made room for more unflushed rows, to wake callers of
     /// `State::ready`.
@@ -63,9 +63,9 @@ impl Core {
             .map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// Handles a read error. Corruption stops the store permanently, whichever caller finds it. A
-    /// leader that continued would reject requests because of its own disk, and after a restart it
-    /// would lead again with the same data.
+    /// Handles a read error. Corruption stops the store permanently, whichever caller finds it.
+    /// Otherwise a leader with a corrupt disk would keep failing requests, and could be elected
+    /// again after a restart.
     pub fn handle_read_error(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt { .. }) && self.stopped.get().is_none() {
             self.dir.mark_damaged(&error);
@@ -112,8 +112,8 @@ impl Core {
 
 /// The layers of the state: unflushed rows in two overlays, and flushed rows in LMDB.
 pub(crate) struct Levels {
-    /// The LMDB environment, which a snapshot or a compaction replaces. A short read transaction on
-    /// it requires the lock on this struct.
+    /// The LMDB environment. A snapshot or a compaction replaces it. Hold the lock around `Levels`
+    /// for the duration of any short read transaction.
     pub map: Arc<Map>,
     pub active: Overlay,
     /// The overlay being flushed, with the last applied entry and membership at the time it was

@@ -120,8 +120,8 @@ impl<'a> StateWriter<'a> {
             levels.frozen.as_ref().map(|(frozen, _)| frozen.as_ref()),
             &disk,
         )?;
-        // End the read transaction first: a thread waiting for it may hold a lock that the upgrade
-        // needs.
+        // End the read transaction before upgrading the lock. A thread that waits for the
+        // transaction to end may hold a lock that the upgrade needs.
         drop(disk);
         let mut levels = RecursiveRwLockUpgradableReadGuard::upgrade(levels);
         let now: &mut Levels = &mut levels;
@@ -158,16 +158,16 @@ impl<'a> StateWriter<'a> {
     }
 }
 
-/// For each change, whether it deletes a key that is neither on disk nor being flushed. Its
-/// tombstone would hide nothing, and queue rows turn over so fast that such tombstones would slow
-/// down scans.
+/// Returns a flag for each change: whether it deletes a key that is neither on disk nor being
+/// flushed. Such a delete needs no tombstone. Queue rows are added and deleted so fast that
+/// needless tombstones would slow down scans.
 fn needless_tombstones(
     mine: &Overlay,
     frozen: Option<&Overlay>,
     disk: &Disk,
 ) -> Result<Vec<bool>, Error> {
-    // Most removed rows never reached the disk. One search finds the next stored key, which shows
-    // that no key before it is on disk.
+    // Most deleted rows never reached the disk. To save lookups, remember the next key that is on
+    // disk: deleted keys before that one cannot be on disk.
     let mut stored = Some(&[][..]);
     let mut is_below = |key: &Key| {
         if let Some(value) = frozen.and_then(|frozen| frozen.get(key)) {
@@ -300,8 +300,8 @@ mod tests {
             assert_eq!(writer.gaps.borrow().after(&key(50)), None);
             assert_eq!(writer.last(&[7], &[8]).unwrap().unwrap().0, key(50)[..]);
             writer.commit(id(1, 0), None).unwrap();
-            // The next entry inherits the cache of empty ranges, and an uncommitted entry discards
-            // it.
+            // The cache of empty ranges survives a commit, so the first writer here sees it. That
+            // writer is dropped without a commit, which discards the cache.
             assert_eq!(
                 state.write().gaps.borrow().after(&[7]).as_deref(),
                 Some(&key(50)[..])

@@ -48,9 +48,9 @@ impl Dice {
     }
 }
 
-/// Calls `check` with the random sources of a reader's and a writer's schema, for each seed and in
-/// both directions. `check` returns whether they are compatible, or `None` if they are the same.
-/// Fails unless both answers are common.
+/// For each seed, calls `check` with the random sources of an original and a changed schema, once
+/// with each as the reader. `check` returns whether the schemas are compatible, or `None` if they
+/// are identical. Fails unless compatible and incompatible pairs are both common.
 fn for_each_change(mut check: impl FnMut(Dice, Dice) -> Option<bool>) {
     let cases = std::env::var("QUORATE_CASES").map_or(500, |cases| cases.parse().unwrap());
     let mut verdicts = [0, 0];
