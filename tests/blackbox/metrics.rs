@@ -114,8 +114,8 @@ fn every_node_exports_the_documented_metrics() {
         figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#),
         1.0
     );
-    // Three calls were refused: the purge, the command's follow-up check whether only a partition
-    // lacks the queue, and its check that the server supports workflows.
+    // The failed purge command made three calls, and all were refused: the purge itself, a check
+    // whether only one partition lacks the queue, and a check that the server supports workflows.
     assert_eq!(
         figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#),
         3.0

@@ -368,8 +368,8 @@ impl Clock for SteppedClock {
     }
 }
 
-/// The first leader after an outage sees a similar clock jump, but records it too quickly for a
-/// test to observe.
+/// Makes the clock jump directly, instead of simulating an outage. The first leader after an outage
+/// sees a similar jump, but records the new time too quickly for a test to observe.
 #[test]
 fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
     let dir = tempfile::TempDir::new().expect("a directory");

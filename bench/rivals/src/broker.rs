@@ -11,9 +11,9 @@ use serde_json::Value;
 /// be named.
 pub type Confirm = BoxFuture<'static, Result<()>>;
 
-/// A three-node cluster and the one queue that a run uses. Nodes are numbered from 0. Each producer
-/// and consumer has its own connection, to the node with its index unless the client finds the
-/// leader itself.
+/// A three-node cluster and the one queue that a benchmark run uses. Nodes are numbered from 0.
+/// Each producer and consumer has its own connection. Client number `i` connects to node `i`,
+/// unless the broker's client library finds the leader itself.
 pub trait Cluster: Broker<Error = Error> {
     /// Creates the queue, replicated to all three nodes, and waits until it accepts messages.
     fn create(&self) -> impl Future<Output = Result<()>> + Send;

@@ -78,7 +78,7 @@ pub async fn drain<C: Cluster>(
 ) -> Result<Value> {
     let backlog = Backlog::make(cluster, load, messages).await?;
     sleep(PAUSE).await;
-    // Start before the consumers connect, since some brokers deliver immediately.
+    // Start measuring before the consumers connect, since some brokers deliver immediately.
     let before = Sample::take(pids)?;
     let began = Instant::now();
     let mut run = backlog.drain(cluster).await?;

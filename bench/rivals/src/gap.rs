@@ -17,8 +17,8 @@ const BEFORE: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(3);
 /// How long to wait for recovery.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
-/// How long to wait for a confirmation before sending the next message. Brokers that hold a message
-/// until there is a new leader confirm it much sooner.
+/// How long to wait for a confirmation before sending the next message. Some brokers hold a message
+/// until there is a new leader, and then confirm it well within this time.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause after an error.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -22,10 +22,10 @@ use crate::broker::{Cluster, Confirm};
 const PREFETCH: usize = 256;
 /// The most deliveries that a consumer takes at once.
 const CHUNK: usize = 64;
-/// The limit on unacknowledged messages across all consumers. The default of 1,000 would starve
-/// them.
+/// The limit on unacknowledged messages across all consumers. NATS's default of 1,000 would starve
+/// the consumers.
 const ACK_PENDING: i64 = 20_000;
-/// The timeout for a publish confirmation. It is longer than one takes at full load.
+/// The timeout for a publish confirmation. It is longer than a confirmation takes at full load.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 const DURABLE: &str = "workers";
 /// How many times to try while a new cluster elects its JetStream metadata leader.

@@ -166,8 +166,8 @@ impl Producer for Publisher {
                 other => bail!("not confirmed: {other:?}"),
             }
         });
-        // The first poll queues the message on the connection. Waiting until it is written would
-        // allow only one message per write.
+        // Poll once, which queues the message on the connection, and do not wait for the write.
+        // Waiting would limit each socket write to one message.
         match poll!(&mut publishing) {
             Poll::Ready(outcome) => Ok(future::ready(outcome).boxed()),
             Poll::Pending => Ok(publishing),

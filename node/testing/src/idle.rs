@@ -12,8 +12,8 @@ use crate::nodes::{Nodes, leases};
 const POLL: Duration = Duration::from_millis(5);
 /// How long a test's workers get to take a message before the clock is advanced.
 const IDLE: Duration = Duration::from_millis(100);
-/// Timers further away than this are not skipped to. A workflow run that waits without a timeout
-/// has a timer at the longest possible delay.
+/// The clock is not skipped to timers further away than this. That excludes the timer of a workflow
+/// run that waits without a timeout, which is set to the longest possible delay.
 const SKIP_MS_MAX: u64 = DELAY_MS_MAX / 2;
 
 impl Nodes {
@@ -60,8 +60,8 @@ impl Nodes {
         }
     }
 
-    /// Advances the clock past each idle period while `work` runs. A skip that has begun is
-    /// completed.
+    /// Runs `work`, and advances the clock whenever the cluster only waits for a timer. If `work`
+    /// finishes while the clock is being advanced, the advance is completed first.
     pub async fn skipping_time<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         let mut work = std::pin::pin!(work);
         loop {

@@ -136,7 +136,8 @@ impl TestCluster {
 
     /// Runs `work`, such as [`Workflow::result`](quorate_client::Workflow::result). Meanwhile,
     /// whenever no worker holds a message, the clock jumps to the end of the next sleep, timeout or
-    /// backoff. Send the signals that a run needs before this call, or it times out.
+    /// backoff. Send a workflow run's signals before this call. Otherwise the clock jumps to the
+    /// end of the run's wait, and the wait times out.
     ///
     /// # Panics
     /// If the cluster has no leader for 20 s.
@@ -162,8 +163,9 @@ impl TestCluster {
         )
     }
 
-    /// Kills the leader without warning, waits until another node leads, and restarts it. A single
-    /// node is restarted at once. Returns the name of the killed node.
+    /// Kills the leader without warning, waits until another node leads, and restarts the killed
+    /// node. In a single-node cluster the node is restarted at once. Returns the killed node's
+    /// name.
     ///
     /// # Panics
     /// If the cluster has no leader for 20 s.
@@ -174,8 +176,8 @@ impl TestCluster {
         )
     }
 
-    /// Separates these nodes from the others until [`TestCluster::heal`]. Clients still reach all
-    /// nodes. It replaces any earlier partition.
+    /// Separates these nodes from the others until [`TestCluster::heal`], replacing any earlier
+    /// network partition. Clients still reach all nodes.
     ///
     /// # Panics
     /// If there is no node with one of these names.

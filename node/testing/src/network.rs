@@ -192,8 +192,8 @@ impl Inner {
         Box::new(FaultyIo { io, line })
     }
 
-    /// Passes an accepted connection to its node. HTTP clients know only one URL, so another node
-    /// serves it while its own is down, as behind a load balancer.
+    /// Passes an accepted connection to its node. If the node is down, an HTTP connection goes to
+    /// another node instead. This imitates a load balancer, since HTTP clients know only one URL.
     fn dispatch(&mut self, node: usize, service: Service, io: BoxedIo) {
         let serving = self
             .ports

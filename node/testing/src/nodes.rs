@@ -24,15 +24,15 @@ use crate::clock::SkippableClock;
 use crate::network::{Network, Service};
 use crate::producers::Producers;
 
-/// The address space mapped for each file, which also limits what a test can store. With the
-/// default, a process with many clusters would run out of address space.
+/// The address space mapped for each state file. It also limits how much a test can store. With the
+/// server's default size, a process with many clusters would run out of address space.
 const MAP_BYTES_MAX: u64 = 8 << 30;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// The cluster counts as formed once it has this many voters, or all its nodes vote.
 const VOTERS_MIN: usize = 3;
-/// Bounds the real time that advancing the clock takes. After pausing for this many due schedules,
-/// the clock jumps the remaining time at once.
+/// The most times that one clock advance stops to publish due schedules. After this many stops, the
+/// clock jumps the remaining time at once. This bounds the real time that an advance takes.
 const SCHEDULE_STOPS_MAX: usize = 5000;
 const POLL: Duration = Duration::from_millis(10);
 
@@ -73,8 +73,8 @@ impl Nodes {
         configs
             .iter_mut()
             .for_each(|config| config.bootstrap.clone_from(&bootstrap));
-        // Do not abort the test's process: a storage failure only fails the calls that depend on
-        // it.
+        // On a storage failure, print the error instead of aborting the test's process. Only the
+        // calls that need the failed store then fail.
         let on_fatal = Arc::new(|error: &_| eprintln!("test cluster storage failed: {error}"));
         let producers = Producers::default();
         let interceptor = parts
@@ -221,8 +221,8 @@ impl Nodes {
         self.launch(node).await
     }
 
-    /// Kills the leader, and restarts it once another node leads, if one can. Returns the killed
-    /// node.
+    /// Kills the leader, waits for a new leader if the remaining nodes can elect one, and restarts
+    /// the killed node. Returns the killed node.
     pub async fn kill_leader(&self) -> io::Result<usize> {
         let node = self.await_leader().await?;
         let count = self.configs.len();
@@ -247,8 +247,8 @@ impl Nodes {
         }
     }
 
-    /// Moves the clock forward, and waits until every shard has applied the new time. It stops
-    /// whenever a schedule is due, so that each occurrence is published.
+    /// Moves the clock forward, and waits until every shard has applied the new time. The clock
+    /// pauses whenever a schedule is due, so that each occurrence is published.
     pub async fn advance(&self, by: Duration) -> io::Result<()> {
         let mut left = by;
         for _ in 0..SCHEDULE_STOPS_MAX {
@@ -292,8 +292,9 @@ impl Nodes {
     async fn skip(&self, by: Duration) -> io::Result<()> {
         let producers = self.producers.at_risk_of_expiry(by);
         let mut left = by;
-        // Advance in steps, so that producer sessions do not expire: until the last step they are
-        // renewed with the maximum TTL, and each step is shorter than that.
+        // Advance in steps, so that producer sessions do not expire. Before each step, the sessions
+        // are renewed with the maximum TTL, which outlasts the step. Their own TTLs are restored
+        // after the last step.
         let step_max = if producers.is_empty() {
             by
         } else {
@@ -317,8 +318,8 @@ impl Nodes {
         }
     }
 
-    /// Proposes the commands to every shard. A shard rejects those for namespaces that it does not
-    /// store.
+    /// Proposes the commands to every shard. A shard rejects commands for namespaces that it does
+    /// not store, so each takes effect only where it belongs.
     async fn propose_everywhere(&self, ops: &[Op]) -> io::Result<()> {
         self.on_each_shard(|shard| async move {
             let answers =
@@ -411,7 +412,8 @@ impl Nodes {
         Ok(())
     }
 
-    /// Deletes the data now, although a task that is ending may still refer to the nodes.
+    /// Deletes the nodes' data now instead of on drop, because a task that is still ending may keep
+    /// `self` alive.
     pub(crate) fn delete_data(&self) {
         drop(std::fs::remove_dir_all(self.data.path()));
     }

@@ -13,8 +13,8 @@ use quorate_machine::reply::Reply;
 use quorate_node::shards::intercept::{Intercepted, Interceptor};
 use quorate_storage::state::State;
 
-/// By namespace and name: the command that resumes a session, and the time skipped since it was
-/// renewed.
+/// Producer sessions by namespace and name. Each has the command that resumes the session, and the
+/// time that the clock has skipped since the session was last renewed.
 type Sessions = BTreeMap<(String, String), (OpenProducer, Duration)>;
 
 #[derive(Clone, Default)]

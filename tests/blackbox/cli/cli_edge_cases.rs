@@ -10,8 +10,8 @@ use serde_json::json;
 
 use crate::harness::{Cluster, Command, QUORATE, Terminal, runtime, s, until};
 
-/// A killed consumer's session lingers, but must get no deliveries. Nothing would process them, and
-/// with short leases they would fail repeatedly.
+/// A killed consumer's session lingers for a while, but must get no deliveries. Nothing would
+/// process such messages, so with short leases they would fail repeatedly.
 #[test]
 fn killed_consumer_is_assigned_no_more_messages() {
     let cluster = Cluster::start(1, &[]);
@@ -34,8 +34,8 @@ fn killed_consumer_is_assigned_no_more_messages() {
                     .ok(),
             )
         };
-        // Wait until new messages stay unleased. The node notices the kill at once, because the
-        // connection closes.
+        // Wait until new messages stay unleased. This should be quick: killing the consumer closes
+        // its connection, so the node notices at once.
         until("the end of its credit", s(8), || {
             publish();
             let leased = cluster.stat(order, "leased");
@@ -298,7 +298,8 @@ async fn zero_ttl_never_causes_data_to_expire() {
     assert_eq!(quorate(&["kv", "get", "k"]).code == 0, is_written);
 }
 
-/// Delays and absolute times share one limit. A value beyond it probably uses the wrong unit.
+/// A delay and an absolute delivery time have the same upper limit. A value beyond that limit was
+/// probably given in the wrong unit.
 #[test]
 fn delivery_time_too_far_in_the_future_is_rejected() {
     let cluster = Cluster::start(1, &[]);

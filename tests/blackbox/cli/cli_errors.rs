@@ -179,13 +179,13 @@ fn errors_are_json_when_json_output_is_requested() {
     }
 }
 
-/// Suggestions are fetched only from a cluster that has just answered.
+/// The CLI fetches name suggestions only if the cluster answered the failed request.
 #[test]
 fn an_unreachable_cluster_is_reported_without_suggestions() {
     let mut cluster = cluster_with_queues();
     cluster.kill(0);
-    // The time limit catches an attempt to fetch name suggestions, which would wait for the default
-    // timeout of 30 s.
+    // The CLI must not try to fetch name suggestions. Such an attempt would wait for the default
+    // timeout of 30 s, and so exceed this 20 s limit.
     let failed = cluster
         .command(&["stat", "ordres", "--timeout", "200ms"])
         .timeout(s(20))

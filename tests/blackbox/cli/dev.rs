@@ -61,8 +61,8 @@ fn dev_and_bench_warn_about_an_unoptimised_build() {
 
 #[test]
 fn dev_server_needs_authentication_or_the_insecure_flag_to_listen_beyond_loopback() {
-    // The data directory is unusable, so that nothing would listen even if the address check were
-    // missing.
+    // Use an unusable data directory as a safeguard. Even if the address check were missing, the
+    // node would then fail before it listened on a public address.
     for ip in ["0.0.0.0", "::", "[::]"] {
         let dev = Command::new("", &["dev", "--data-dir", "/dev/null/data", "--listen", ip]);
         dev.run()

@@ -67,8 +67,8 @@ fn receive(cluster: &Cluster, queue: &str) -> String {
         .stdout
 }
 
-/// The moved message carries its failure history, and the messages that it blocked are delivered in
-/// order.
+/// The moved message keeps its failure history. The messages that were blocked behind it in the
+/// source queue are then delivered in order.
 #[test]
 fn moving_a_parked_message_records_its_origin_and_unblocks_the_source_queue() {
     let cluster = Cluster::start(1, &[]);

@@ -421,8 +421,8 @@ fn queue_copy_matches_its_source_without_duplicates() {
         copy(&[]),
         "1 message copied; resumed after position 4, where an earlier run ended\n"
     );
-    // Each key filter tracks its own progress. Ids that the target already has are not stored
-    // again.
+    // `copy` tracks its progress separately for each `--key` filter. It skips messages whose ids
+    // the target queue already has.
     cluster
         .quorate(&["publish", "to", "other", "--id", "i"])
         .ok();
@@ -462,8 +462,8 @@ fn queue_copy_matches_its_source_without_duplicates() {
         .fails(1, &["UNKNOWN_QUEUE"]);
 }
 
-/// One `copy` command is killed and one is interrupted. Together with the final one, they copy each
-/// message once and in order.
+/// Runs `copy` three times: the first is killed, the second is interrupted, and the third finishes.
+/// Together they must copy each message once and in order.
 #[test]
 fn interrupted_copy_resumes() {
     let cluster = Cluster::start(3, &[]);

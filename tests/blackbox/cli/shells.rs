@@ -43,8 +43,8 @@ fn bash_completes_subcommands_options_and_values() {
         ),
         ("quorate completions z", "z", &["zsh"]),
     ] {
-        // Call the completion function as bash does: with the words, the index of the one at the
-        // cursor, the part of it typed so far, and the word before.
+        // Call the completion function as bash does. It gets the command's words, the index of the
+        // word at the cursor, the part of that word typed so far, and the previous word.
         let before = line
             .strip_suffix(last)
             .unwrap_or(line)

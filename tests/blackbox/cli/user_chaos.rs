@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use crate::harness::{Command, QUORATE, s, until};
 
 const SETUP: &str = "$Q queue create orders --max-length 100";
-/// A worker that records each order before acknowledging it. `timeout` moves it to another process
-/// group.
+/// A worker that records each order before acknowledging it. The `timeout` command puts the worker
+/// in a different process group from its shell.
 const WORKER: &str = r#"timeout 600 $Q receive orders >> "$QUORATE_CHAOS_DIR/charged"; exit"#;
 /// Publishes four orders, and waits until they are acknowledged.
 const WORK: &str = r#"set -e

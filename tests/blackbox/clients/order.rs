@@ -11,8 +11,8 @@ use serde_json::Value;
 use crate::clients::sessions::{body, peek_all, publish_until_killed};
 use crate::harness::{Cluster, Running, orders, s, until};
 
-/// How many messages to publish between leader kills: enough to fill the window, but few enough
-/// that three kills fit into the input.
+/// How many messages to publish between leader kills. This is enough to fill the producer's window,
+/// and small enough that the input file lasts for three kills.
 const STEP: u64 = 2_000;
 const KILLS: u64 = 3;
 
@@ -165,9 +165,9 @@ fn confirmed_publishes_survive_killing_all_nodes() {
         stored = all.len();
         assert_eq!(cluster.stat("orders", "length"), stored as u64);
         assert_eq!(cluster.stat("orders", "last_position"), stored as u64);
-        // A leader may have replicated entries that it had not stored itself. If it resumed its old
-        // term after a crash, different entries would get the same index and term, and the replicas
-        // would diverge. So it must be elected again.
+        // The term must have increased. A leader may replicate entries before it stores them
+        // itself. If it resumed its old term after a crash, it could write different entries with
+        // the same index and term, and the replicas would diverge.
         let status = cluster.converge();
         assert!(
             status.iter().all(|replica| replica.term > term),
@@ -177,9 +177,9 @@ fn confirmed_publishes_survive_killing_all_nodes() {
     }
 }
 
-/// Runs `publish --file` and kills the leader three times, each with a full window in flight. After
-/// each election the publisher is paused while the dead node restarts, so that all kills fall
-/// within one run however fast the machine is. `paused` is called during each pause.
+/// Runs `publish --file` and kills the leader three times, each time with a full window of messages
+/// in flight. After each election the publisher is paused while the dead node restarts, so that it
+/// cannot finish before the last kill. `paused` is called during each pause.
 fn publish_through_kills(
     cluster: &mut Cluster,
     input: &str,
@@ -241,8 +241,8 @@ struct Lease {
     body: String,
 }
 
-/// The leases in a file's complete lines, in order. A killed process may leave a partial line,
-/// which it has not acknowledged.
+/// The leases that a consumer printed to `file`, in order. A killed consumer may leave a partial
+/// last line. That line is skipped; its message was not acknowledged.
 fn printed_leases(file: &Path) -> Vec<Lease> {
     let text = fs::read_to_string(file).expect("the output is text");
     let whole = &text[..text.rfind('\n').map_or(0, |end| end + 1)];

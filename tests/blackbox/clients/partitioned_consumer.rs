@@ -86,8 +86,9 @@ async fn receive_until(
     taken
 }
 
-/// A disconnected consumer's messages go to another consumer once their leases expire. The first
-/// consumer still has most of them buffered, and must no longer yield them.
+/// A disconnected consumer's messages go to another consumer once their leases expire. The
+/// disconnected consumer still has most of those messages in its buffer, and must no longer yield
+/// them.
 #[test]
 fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expire() {
     let cluster = Cluster::start(1, &[]);
@@ -137,8 +138,9 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 receive_until(&mut cut_off, end, LEASE / 12),
                 receive_until(&mut other, end, Duration::ZERO)
             );
-            // The original leases have the lowest tokens. If the client reaches the node by another
-            // route, it gets new leases, which it may yield.
+            // Keep only deliveries under the original leases, which have the lowest tokens. The
+            // client may have reached the node by another route and got new leases, and yielding
+            // those is correct.
             let first: BTreeMap<u64, (Instant, u64)> = late
                 .into_iter()
                 .filter(|(_, (_, token))| *token <= MESSAGES)

@@ -8,8 +8,8 @@ use quorate_client::{
 
 use crate::harness::{Cluster, runtime, s};
 
-/// Attaches a consumer and returns it with its first delivery. Keeping the consumer makes it a slow
-/// worker instead of a dead one.
+/// Attaches a consumer and returns it with its first delivery. The caller keeps the consumer alive,
+/// so that the server sees a slow worker and not a dead one.
 async fn attach_and_receive(
     client: &Client,
     subscription: &str,

@@ -19,9 +19,9 @@ pub fn body(round: u64, number: u64) -> String {
 }
 
 /// Publishes with a full window, kills all nodes at once after about 1,000 receipts, and drops the
-/// producer. Returns the confirmed bodies and their positions in publish order, and whether a
-/// message was in flight. None may be in flight if this thread was descheduled just before the
-/// kill.
+/// producer. Returns the confirmed bodies and their positions in publish order, and whether any
+/// message was in flight at the kill. That flag can be false if this thread was descheduled just
+/// before the kill.
 pub fn publish_until_killed(
     cluster: &mut Cluster,
     queue: &str,
@@ -284,8 +284,8 @@ fn totally_ordered_queue_redelivers_a_requeued_message_first() {
             let attempt = next.attempt;
             match next.ack().await {
                 Ok(()) => seen.push((text, attempt)),
-                // This message was leased before `a` was retried, which revoked its lease. It is
-                // redelivered after `a`.
+                // The consumer got this message's lease before `a` was retried, and the retry
+                // revoked the lease. The message is redelivered after `a`.
                 Err(Error::StaleLease { .. }) => {
                     assert!(text != "a" && seen.is_empty(), "{text} {seen:?}")
                 }
@@ -449,7 +449,7 @@ fn reader_that_falls_behind_retention_is_notified_of_the_deleted_range() {
             .expect("no error that lasts")
     };
     assert_eq!(next(&mut reader).position, 1);
-    // Publish more than the stream's flow-control windows hold, so that the reader falls behind.
+    // Publish more than fits in the stream's flow-control windows, so that the reader falls behind.
     publish(60);
     let mut expected = 2;
     let mut missed = 0;

@@ -83,8 +83,9 @@ fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).expect("a time in this age")
 }
 
-/// The longest time that a dead worker held a message, and the longest wait for the next worker.
-/// Also asserts that no lease expired, which would count as a failure.
+/// Returns the longest time that a dead worker held a message, and the longest that a message then
+/// waited for another worker. Also asserts that no lease expired, since an expiry would count as a
+/// failed attempt.
 async fn longest_delays(client: &Client, killed: &Killed) -> [Duration; 2] {
     let mut kept_ms = 0;
     let mut waited_ms = 0;
@@ -118,8 +119,9 @@ async fn longest_delays(client: &Client, killed: &Killed) -> [Duration; 2] {
     [kept_ms, waited_ms].map(Duration::from_millis)
 }
 
-/// One of two workers is killed twenty times, and a poison message kills both. With key order,
-/// short leases and few attempts, this risks parking the keys of healthy messages.
+/// One of two workers is killed twenty times, and a poison message kills both. The queue has key
+/// order, short leases and few attempts, so a crash that counted against a healthy message would
+/// soon park that message's key.
 #[test]
 fn worker_crashes_do_not_park_healthy_messages() {
     let cluster = Cluster::start(1, &[]);
@@ -200,8 +202,8 @@ fn worker_crashes_do_not_park_healthy_messages() {
         .collect();
     assert!(counted.is_empty(), "nothing failed: {counted:?}");
     let [kept, waited] = runtime().block_on(longest_delays(&cluster.client(s(10)), &killed));
-    // The wait is printed but not asserted: suspect messages are delivered one at a time, so it
-    // grows with the machine's load.
+    // `waited` is printed but not asserted, because it grows with the machine's load. Messages
+    // suspected of crashing a worker are delivered one at a time.
     println!("who died kept a message for {kept:?} at most; then it waited for {waited:?} at most");
     assert!(!kept.is_zero() && kept < SESSION_TIMEOUT + s(1), "{kept:?}");
 }

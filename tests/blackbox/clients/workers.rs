@@ -247,7 +247,8 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
             );
         }
 
-        // A Protobuf worker handles the message of its type, and its policy discards the other.
+        // A Protobuf worker handles the one message that has its type. `OnUndecodable::Discard`
+        // discards the other message.
         cluster.quorate(&["parked", "redrive", "mixed", "--where", "position=5..6"]).ok();
         let worker = client.protobuf_queue::<u64>("mixed").worker().on_undecodable(OnUndecodable::Discard);
         let seen = Arc::new(Mutex::new(Vec::new()));

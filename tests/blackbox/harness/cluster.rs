@@ -10,8 +10,8 @@ use tempfile::TempDir;
 
 use super::{Command, Node, Output, runtime, s, until};
 
-/// A cluster under test. Dropping it kills the nodes and then removes the directory, so the field
-/// order matters.
+/// A cluster under test. The field order matters: dropping the cluster must kill the nodes before
+/// it removes their directory.
 pub struct Cluster {
     nodes: Vec<Node>,
     dir: TempDir,
@@ -202,8 +202,8 @@ impl Cluster {
             applied: number(line, "applied"),
             digest: text(line, "digest"),
         };
-        // Retry, because on a busy machine a member may answer too late once, so that the quorum
-        // seems lost.
+        // Retry until the command succeeds. On a busy machine a member may answer too late once,
+        // and the command then reports a lost quorum.
         let ask = || {
             Some(self.quorate(&["cluster", "status", "-o", "json"]))
                 .filter(|status| status.code == 0)

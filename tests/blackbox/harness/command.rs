@@ -263,8 +263,8 @@ impl Output {
     }
 }
 
-/// Reads a whole file that a child may still be writing. Uses a positional read because the file
-/// offset is shared.
+/// Reads a whole file that a child process may still be writing. The child shares the file offset,
+/// so this uses a positional read that leaves the offset alone.
 fn read_whole_file(file: &File) -> String {
     let length = file.metadata().expect("a scratch file has a length").len();
     let mut bytes = vec![0; usize::try_from(length).expect("a length in memory")];

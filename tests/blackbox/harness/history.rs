@@ -111,9 +111,9 @@ impl History {
         Ok(())
     }
 
-    /// Positions define a total order of calls, with each read placed after the last publish it
-    /// saw. The history is linearizable if no call ended before one that precedes it in this order
-    /// began.
+    /// Checks that the history is linearizable. Calls are sorted by queue position, with each read
+    /// placed after the last publish that it saw. That order must agree with real time: a later
+    /// call must not have ended before an earlier call began.
     fn check_linearizable(&self) -> Result<(), String> {
         let reads = self
             .reads

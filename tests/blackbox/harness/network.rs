@@ -56,8 +56,9 @@ impl Network {
     /// Creates the network and runs `test` on the clients' host.
     pub fn run(test: impl FnOnce(&Network) + Send) {
         on_a_thread(|| {
-            // The thread stays in the last namespace created, and everything that it spawns
-            // inherits it.
+            // Each `Host::enter_new` moves this thread into a new network namespace. The thread
+            // stays in the last one, the clients' host, and so does everything that the thread
+            // spawns.
             let hosts: Result<_, _> = (0..HOSTS).map(Host::enter_new).collect();
             let hosts = hosts.expect("this test needs root and iproute2 for network namespaces");
             let network = Arc::new(Network {

@@ -5,8 +5,9 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use parking_lot::Mutex;
 
-/// The lowest port to hand out. It is below the ephemeral range: a stopped node must find its port
-/// free when it restarts, and a peer that dials it meanwhile must not connect to itself.
+/// The lowest port to hand out. Ports are below the ephemeral range, so that no outgoing connection
+/// takes the port of a stopped node. Otherwise the node could not restart, and a peer that dials
+/// the node could even connect to itself.
 const FIRST: u16 = 10_000;
 const BLOCK_PORTS: u16 = 50;
 const BLOCKS: u16 = 400;
@@ -55,7 +56,8 @@ impl Blocks {
             rustix::process::getuid().as_raw()
         ));
         fs::create_dir_all(&dir).expect("a directory for the locks");
-        // Starting at the process id avoids the block that the previous test has just left.
+        // Start at a block that depends on the process id, to avoid the ports that the previous
+        // test process has only just released.
         let start = (std::process::id() % u32::from(BLOCKS)) as u16;
         for block in (start..BLOCKS).chain(0..start) {
             let lock = File::create(dir.join(block.to_string())).expect("a lock file");

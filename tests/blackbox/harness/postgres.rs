@@ -61,7 +61,8 @@ impl Postgres {
         command("initdb", &args).run().ok();
         // Tests kill processes but never the machine, so fsync can be off.
         let server = command("postgres", &["-D", &data, "-k", own, "-h", "", "-F"]);
-        // The timeout counts from the start, and a test may compile an example meanwhile.
+        // The timeout limits the server's whole lifetime. It is long because a test may compile an
+        // example while the server runs.
         let server = server.timeout(s(1800)).start();
         let database = Self { bin, server, dir };
         until("PostgreSQL to answer", s(60), || {

@@ -215,8 +215,8 @@ impl Node {
     /// Sends SIGSTOP, which leaves the process alive but unresponsive.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
-        // Wait for the stop: until one thread is scheduled and takes the signal, the others still
-        // respond.
+        // Wait until the process has stopped. A signal takes effect only when one thread is
+        // scheduled to handle it, and until then the other threads still respond.
         let child = WaitId::Pid(Pid::from_child(self.child.as_ref().expect("it runs")));
         let stands = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(child, stands).expect("a child can be waited for");

@@ -7,8 +7,8 @@ use super::{admin_token, api_of, with_token};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, Command, QUORATE, python, root, s};
 
-/// The schemathesis configuration. Most cases name things that exist, so that they get past the
-/// 404.
+/// The schemathesis configuration. It makes most generated requests use the names of existing
+/// resources, so that they do not just get a 404.
 const CONFIG: &str = r#"
 # Deleting a namespace with 1,024 partitions takes an unoptimised build longer than the default of 10 s.
 request-timeout = 120

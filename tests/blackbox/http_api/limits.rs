@@ -184,8 +184,8 @@ fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
     poll.join().unwrap();
 }
 
-/// The node's memory budget for responses has space for only 2,048 of them, so idle readers must
-/// not reserve any.
+/// The node's memory budget has space for only 2,048 responses. An idle reader must therefore not
+/// reserve memory for a response.
 #[test]
 fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
@@ -213,8 +213,8 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
 
     let mut all_get = |text: &str| {
         for stream in &mut streams {
-            // Limit the lines read, or the stream's keep-alive comments would keep this waiting
-            // forever.
+            // Read only a limited number of lines. The stream sends keep-alive comments forever, so
+            // the search would otherwise never end if `text` is missing.
             assert!(
                 stream
                     .lines()
@@ -230,8 +230,8 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
     all_get("UNKNOWN_QUEUE");
 }
 
-/// JSON escapes each byte as six, so two unread responses exceed the send budget although the
-/// messages fit.
+/// The messages fit the node's send budget, but their responses do not: JSON escapes each body byte
+/// as six bytes, so two unread responses exceed the budget.
 #[test]
 fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() {
     let (cluster, api) = single_node(&[], r#"{"auto_ack":true}"#);
@@ -254,7 +254,8 @@ fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() 
     assert_eq!(stats(&api)["length"], 0);
 }
 
-/// Each request reads the state several times and waits in between, so many hold memory at once.
+/// Each request reads the state several times and waits between the reads, so many requests hold
+/// memory at the same time.
 #[test]
 fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
     for path in [
@@ -274,7 +275,8 @@ fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
     }
 }
 
-/// A search keeps the headers of its matches: here 7 MB, from eight subscriptions.
+/// A search holds the headers of all matching messages in memory. Here that is 7 MB per search,
+/// from eight subscriptions.
 #[test]
 fn simultaneous_searches_of_all_queues_stay_within_the_send_budget() {
     let (cluster, api) = single_node(&[], "");
@@ -333,8 +335,8 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
     let mut whole = Vec::new();
     for node in cluster.nodes() {
         let mut connection = frames::connect(&node.http_addr).unwrap();
-        // Follow each frame with a complete upload. Once that is stored, the node must have read
-        // the frame.
+        // Follow each frame with a complete upload on the same connection. Once the upload is
+        // stored, the node must have read the frame before it.
         for (step, stream) in [
             (upload(1, 0, "half"), 3),
             (frame(RST_STREAM, 0, 1, &[0; 4]), 5),

@@ -19,12 +19,13 @@ fn publish_with_a_key_enters_at_its_partition_through_any_node() {
         let receipt = api_of(&cluster, node)
             .header(&key)
             .ok("POST /v1/queues/q/messages", "x");
-        // The receipt must have no position, which a caller would mistake for one in partition 0.
+        // The receipt must have no position. A caller would mistake it for a position in partition
+        // 0.
         assert_eq!(receipt, json!({ "duplicate": false }));
     }
     assert_eq!(stat_by_partition(&api, "length"), [0, 3, 0, 0]);
-    // The full partition must reject the publish. If it entered at partition 0 instead, it would be
-    // accepted and wait to be relayed.
+    // The publish must go directly to its full partition, and be rejected. If it went to partition
+    // 0 instead, it would be accepted there and wait to be relayed.
     for node in 0..3 {
         api_of(&cluster, node)
             .header(&key)

@@ -29,7 +29,8 @@ fn publish(api: &Curl, partitions: &[u32]) {
         "POST /v1/queues/q/messages",
         json!({ "messages": messages }).to_string(),
     );
-    // An election on a busy machine can outlast the request's wait.
+    // On a busy machine, an election can delay relaying until the request stops waiting. In that
+    // case, wait here for the messages to reach their partitions.
     if answer["reason"] == "IN_TRANSIT" {
         let has_arrived = || api.call(&format!("GET {SUB}"), "").json()["stats"]["in_transit"] == 0;
         until("their arrival", s(60), || has_arrived().then_some(()));
@@ -367,8 +368,8 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
         (stats(&api)["length"] == 0).then_some(())
     });
 
-    // Choose a key that leads to another partition than the id would, so that the lookup by id has
-    // to search.
+    // Choose a key that maps to a different partition than the id does, so that the lookup by id
+    // has to search the other partitions.
     let partition = (of_key(b"job", 4) + 1) % 4;
     api.header("Quorate-Id: job")
         .header(&format!("Quorate-Key: {}", key_in(partition)))
@@ -444,7 +445,8 @@ fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option(
 }
 
 /// Creates `q` with partitions 1 and 3 in shard 1, and gives the two shards different leaders.
-/// Returns the names of the nodes that lead shard 0, shard 1 and none.
+/// Returns three node names: the leader of shard 0, the leader of shard 1, and a node that leads
+/// neither.
 pub(super) fn spread_over_shards(api: &Curl) -> [String; 3] {
     assert_eq!(
         api.call(

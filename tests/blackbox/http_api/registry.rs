@@ -158,7 +158,8 @@ fn unsupported_and_oversized_requests_store_nothing() {
     );
     assert_eq!(registry.get("/subjects?deleted=true"), json!([]));
 
-    // This schema is stored in four KV keys, whose boundaries fall inside multi-byte characters.
+    // This schema is so large that it is split across four KV keys. The splits fall inside
+    // multi-byte characters.
     let large = with_doc(255 << 10);
     assert_eq!(register(&registry, "s", &large), 1);
     assert_eq!(registry.get("/schemas/ids/1"), large);
@@ -284,8 +285,8 @@ fn grants_of_a_queue_cover_its_subjects_and_changes_are_audited() {
         .call("PUT /v1/kv/%24kafka%2Fschema%2Fstate", "x")
         .fails(400, "reserved");
 
-    // The writer only repeated the default compatibility level, which must not give the subject a
-    // setting of its own.
+    // The user `writer` only set the compatibility level that was already the default. That request
+    // must not have given the subject a setting of its own.
     assert_code(&writer.call("GET /config/orders-value", ""), 40408);
     let owner = login("owner", "default", "manage");
     owner.ok("PUT /config/orders-value", r#"{"compatibility":"NONE"}"#);

@@ -41,8 +41,8 @@ pub fn all() -> Vec<Example> {
     paths.into_iter().map(read).collect()
 }
 
-/// The path of an example's binary. Plain `cargo test` does not build the client's examples, so
-/// this builds it if necessary.
+/// The path of an example's binary, which is built first if necessary. Plain `cargo test` does not
+/// build the client's examples.
 pub fn built(name: &str) -> PathBuf {
     up_to_date_binary(name).unwrap_or_else(|| {
         let profile = if cfg!(debug_assertions) {
@@ -54,8 +54,8 @@ pub fn built(name: &str) -> PathBuf {
         cargo
             .args(["build", "--locked", "--profile", profile, "--example", name])
             .args(["--workspace", "--exclude", "xtask"]);
-        // Remove the variables that Cargo sets for the test, or build scripts that watch them would
-        // run again.
+        // Remove the variables that Cargo set for this test. Otherwise the nested Cargo would rerun
+        // the build scripts that watch those variables.
         let own = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
         for (key, _) in
             std::env::vars().filter(|(key, _)| own.iter().any(|own| key.starts_with(own)))
@@ -214,8 +214,8 @@ fn outbox_example_prints_its_documented_output_on_every_run() {
     database.stop();
 }
 
-/// Guarantee P4 in the user's own database: the row keeps the current lease holder's write and
-/// rejects the former holder's later one.
+/// Guarantee P4, applied to the user's own database: the row keeps the current lease holder's
+/// write, and a later write by the former holder is rejected.
 #[test]
 fn fencing_token_rejects_a_late_database_write() {
     let program = built("fencing");

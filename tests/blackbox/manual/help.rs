@@ -18,8 +18,8 @@ use crate::shards::with_shard_on;
 const WIDTH: usize = 80;
 /// How many polls to wait before interrupting a command that prints nothing and never exits.
 const QUIET_POLLS: u32 = 100;
-/// Pages whose examples mention specific positions or tokens. A recreated queue never reuses these,
-/// so each page needs a new cluster.
+/// The help pages whose examples mention specific message positions or lease tokens. A recreated
+/// queue never reuses positions or tokens, so each of these pages needs a new cluster.
 const POSITION_PAGES: [&str; 6] = [
     "quorate parked move",
     "quorate transact",
@@ -37,8 +37,8 @@ const REBALANCE_PAGE: &str = "quorate cluster rebalance";
 const SPLIT_PAGE: &str = "quorate shard split";
 const REFOUND_PAGE: &str = "quorate shard refound";
 const TRANSACTIONS_PAGE: &str = "quorate transactions";
-/// This benchmark would time out next to the shards and the stopped node that other examples leave
-/// behind.
+/// This help page's examples run a benchmark. It would time out on the shared cluster, where other
+/// examples leave extra shards and a stopped node behind.
 const BENCH_PAGE: &str = "quorate bench pipeline";
 /// These commands query every member, so they run before the examples that remove one.
 const NEED_ALL_MEMBERS: [&str; 5] = [
@@ -110,8 +110,8 @@ fn every_help_page_has_examples_and_lists_command_options_before_global_options(
 #[ignore = "full tier: slow"]
 fn every_help_example_runs() {
     let mut pages = pages();
-    // One example relies on key versions starting at 1, so it runs first. Removing a member runs
-    // last.
+    // The `kv delete` page runs first, because its example relies on key versions starting at 1.
+    // The page that removes a member runs last.
     let turn = |page: &Page| match page.name().as_str() {
         "quorate kv delete" => 0,
         name if NEED_ALL_MEMBERS.iter().any(|verb| name.starts_with(verb)) => 1,
@@ -186,7 +186,8 @@ fn cluster_with_open_kafka_transaction() -> Cluster {
     cluster
 }
 
-/// Creating the first user turns on authentication, which would break the other pages' examples.
+/// Whether this help page is about users. Such pages must be kept apart: creating the first user
+/// turns on authentication, which would break the other pages' examples.
 fn is_about_users(page: &str) -> bool {
     let verb = page.split(' ').nth(1);
     verb.is_some_and(|verb| ["user", "token", "grant", "whoami", "can", "login"].contains(&verb))

@@ -458,7 +458,8 @@ fn idle_commit_streams_do_not_keep_the_memory_of_a_large_request() {
     });
 }
 
-/// A reflection stream keeps a buffer as large as its largest request.
+/// A gRPC reflection stream keeps a buffer as large as its largest request, so large requests must
+/// be refused.
 #[test]
 fn reflection_refuses_large_requests() {
     const PATH: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";

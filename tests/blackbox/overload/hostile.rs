@@ -72,8 +72,8 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
         assert!(peak < HALF_SENT_BOUND, "the node took {} MiB", peak / MIB);
         let mut refused = 0;
         for call in calls {
-            // Calls that were granted memory have over a minute left. The others have been rejected
-            // by now.
+            // A call that was granted memory is still waiting, since it times out only after more
+            // than a minute. The other calls have been rejected by now.
             if call.is_finished() {
                 let message = call.await.expect("no panic");
                 assert!(message.contains("partially%20received"), "{message}");

@@ -63,8 +63,8 @@ fn anonymous_memory(pid: u32) -> u64 {
         * 1024
 }
 
-/// A producer keeps sending to a full queue: 10,000 messages of 3 KiB, or 30 MB. Each rejection
-/// leaves a sequence gap for the batches behind it.
+/// A producer keeps sending to a full queue: 10,000 messages of 3 KiB, or 30 MB. Each rejected
+/// batch leaves a gap in the sequence numbers, so the batches behind it are rejected too.
 #[test]
 fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
     let cluster = Cluster::start(3, &[]);
@@ -249,7 +249,8 @@ fn invalid_requests_never_reach_the_log() {
                 .await
                 .expect_err("too long");
             assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
-            // Each reason is distinct, so comparing it with all earlier ones could take minutes.
+            // Give each settle a different reason. A server that compared each reason with all
+            // earlier ones could take minutes.
             let lease = |at: usize| {
                 let range = wire::SettleRange {
                     count: 1,

@@ -32,7 +32,8 @@ fn run_faults(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
     for round in 0..rounds {
         let kind = round % faults.len();
         let leads = (round / faults.len()).is_multiple_of(2);
-        // The term varies with past elections, which is random enough to pick a follower.
+        // Pick the follower by the leader's term. The term depends on past elections, which makes
+        // it random enough.
         let leader = cluster.leader();
         let victim = if leads {
             leader

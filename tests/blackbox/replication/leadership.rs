@@ -161,8 +161,9 @@ fn rolling_restart_causes_no_client_errors() {
     assert_eq!(cluster.stat("q", "length"), count);
 }
 
-/// All pods of a stateful set share their settings, so pods that are not in the bootstrap list join
-/// instead. The highest ordinals leave the cluster before their pods are deleted.
+/// All pods of a StatefulSet share one bootstrap list, and a pod that is not in the list joins the
+/// cluster instead. On a scale-down, the nodes with the highest ordinals leave the cluster before
+/// their pods are deleted.
 #[test]
 fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals() {
     let mut cluster = Cluster::prepare(0, &[]);

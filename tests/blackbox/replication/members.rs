@@ -146,8 +146,8 @@ fn duplicate_node_name_is_rejected() {
         .fails(2, &["peer-addr", "wildcard"]);
 }
 
-/// A removed pod restarts its container, which must not rejoin. A pod created after the removal may
-/// rejoin, whatever is on its volume.
+/// After a member is removed, Kubernetes restarts its container in the same pod, and that node must
+/// not rejoin. A new pod may rejoin, whatever is on its volume.
 #[test]
 fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     let mut cluster = Cluster::start(3, &["--voters-max", "0"]);

@@ -285,8 +285,8 @@ fn polls_of_idle_clients_do_not_count_against_the_user_rate_limit() {
         create(&ada, "q").await.expect("created");
         let nodes = ada.cluster();
         let queues = ada.queues();
-        // If these calls counted, the rate limit would admit only a fifth of them before their
-        // timeout.
+        // If these calls counted against the rate limit, only a fifth of them would be admitted
+        // before they timed out.
         let checks = futures::future::try_join_all((0..100).map(|_| nodes.members())).await;
         checks.expect("none is refused");
         let counts = futures::future::try_join_all((0..100).map(|_| queues.partitions("q"))).await;

@@ -114,8 +114,8 @@ fn tls_flags(dir: &Path, name: &str) -> Vec<String> {
     .to_vec()
 }
 
-/// Probes and Prometheus have no certificate. If client certificates are required and there are no
-/// users yet, they see node metrics but no queue metrics.
+/// Health probes and Prometheus have no client certificate. While certificates are required and no
+/// users exist yet, such callers see node metrics but no queue metrics.
 #[test]
 fn metrics_hide_queue_names_from_clients_without_a_certificate() {
     assert_eq!(
@@ -192,7 +192,8 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
         assert!(!stranger.has_printed("ready"), "it is a member");
         assert_eq!(secured.member_count(), 3);
     }
-    // With a client certificate from the cluster's CA, the node fails before it contacts any peer.
+    // A client certificate is not enough to join, even if the cluster's CA issued it. The node
+    // fails before it contacts any peer.
     let mut stranger = Node::new("n4", &others);
     stranger.set_flags([join.clone(), tls_flags(&secured.dir, "app")].concat());
     stranger.start_expecting_exit().fails(

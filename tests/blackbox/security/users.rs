@@ -257,8 +257,8 @@ fn revoking_a_token_closes_its_streams() {
         .block_on(ada.users().revoke_token("ben", "first"))
         .expect("it is there");
     first.wait().fails(1, &["UNAUTHENTICATED"]);
-    // The second consumer has reconnected and continues under the next leader, which also rejects
-    // the revoked token.
+    // The second consumer has reconnected and continues under the next leader. That leader must
+    // reject the revoked token too.
     let seen = runtime
         .block_on(ada.cluster().members())
         .expect("the members");
@@ -473,8 +473,8 @@ fn saved_cli_context_supplies_the_endpoint_and_credentials() {
     run(&["login", "--user", "ada"]).fails(2, &["--password-file"]);
 }
 
-/// The node cannot rely on its replicated time, which stopped at its last log entry, while the
-/// token was still valid.
+/// A node without a leader cannot check expiry against replicated time. That time stopped at the
+/// node's last log entry, when the token was still valid.
 #[test]
 fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let mut cluster = Cluster::start(3, &[]);

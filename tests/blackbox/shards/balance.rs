@@ -41,8 +41,8 @@ fn busy_shard_is_split_only_when_asked() {
         rounds += 2;
         let load = rebalance(&cluster, "--dry-run")["load"].take();
         let nodes = load["nodes"].as_array()?;
-        // Wait for a wide margin, so that the traffic is still above the split threshold at the
-        // next command.
+        // Wait until the traffic is well above the split threshold, so that it is still above the
+        // threshold when the next command runs.
         let is_high = |node: &Value| node["traffic"].as_u64() > Some(3 << 20);
         nodes.iter().any(is_high).then_some(load)
     });

@@ -34,7 +34,8 @@ enum Posting {
     Credit(Transfer),
 }
 
-/// An account. It is stored under its name, in the KV store of the partition that has its postings.
+/// An account. It is stored under its name, in the KV store of the partition that receives the
+/// account's debits and credits.
 #[derive(Default, Serialize, Deserialize)]
 struct Account {
     /// The balance, relative to the opening balance. Accounts may be overdrawn.
@@ -136,8 +137,9 @@ fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
     (stat.acknowledged, stat.length + in_transit)
 }
 
-/// Waits until no postings are left. Partitions are counted at different instants, so one count can
-/// miss a posting that moves between them, but two equal counts in a row cannot.
+/// Waits until no debits or credits are left to process. Partitions are counted at different
+/// instants, so one count can miss a message that is moving between partitions. This therefore
+/// waits for two equal counts in a row.
 fn drain(rt: &Runtime, client: &Client) {
     let mut before = progress(rt, client);
     loop {

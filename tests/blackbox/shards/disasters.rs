@@ -194,7 +194,8 @@ fn force_recovered_metadata_shard_adopts_newer_metadata_from_a_data_node() {
     );
 }
 
-/// Moves a shard off n1 and n2 without waiting for the moves to finish, because a node is down.
+/// Moves a shard's replicas off n1 and n2. Does not wait for the moves to finish, since the caller
+/// has a node down.
 fn pin_without_waiting(cluster: &Cluster, shard: u64) {
     for from in super::hosts(cluster, shard)
         .into_iter()

@@ -125,8 +125,8 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
     [3, 4].into_iter().for_each(|index| cluster.kill(index));
     let client = cluster.client(s(10));
     let runtime = crate::harness::runtime();
-    // Wait first: until the leader notices that the shard has lost its quorum, it may legitimately
-    // start a move.
+    // Wait until the leader of shard 0 has noticed that the data shard lost its quorum. Before
+    // that, it may legitimately start to move a replica.
     until("the shard has no quorum", s(30), || {
         let layout = runtime.block_on(client.cluster().layout()).ok()?;
         layout

@@ -33,8 +33,8 @@ async fn create(client: &Client, partitions: u32, new: impl Into<NewQueue>) {
         .expect("a queue");
 }
 
-/// Publishes to `partition` in a transaction, which commits in the client's own partition and is
-/// relayed from there.
+/// Publishes to `partition` in a transaction. The transaction commits in the client's own
+/// partition, and the message is relayed from there.
 async fn publish(client: Client, partition: u32, value: u32) -> Result<(), Error> {
     let message = Message::new(value).partition(partition);
     client
@@ -451,8 +451,8 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
             .await
             .expect("a receipt");
         assert_eq!(length_and_in_transit(&client).await.0, 201);
-        // Give plenty of credit: with less than one per partition, the partitions would be served
-        // in turn, which is slow.
+        // Give the consumer plenty of credit. With less than one credit per partition, the
+        // partitions would take turns, and the test would be slow.
         let consumer = client
             .queue::<u32>("q")
             .consumer()

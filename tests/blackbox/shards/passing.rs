@@ -134,8 +134,8 @@ fn messages_without_a_key_avoid_a_partition_whose_shard_is_down() {
             202
         );
     }
-    // Keyless messages must avoid that partition even in the second queue, whose own relaying has
-    // never stalled.
+    // Messages without a key must avoid the unreachable partition. That includes messages to the
+    // queue `second`, although relaying has never stalled for that queue.
     for queue in ["first", "second"] {
         assert_eq!([queue; 4].map(publish), [201; 4]);
     }

@@ -35,8 +35,8 @@ fn busy_namespace_moves_twice_and_survives_a_restart() {
     load.verify(&cluster);
 }
 
-/// Only the new shard depends on the slow node, so without throttling the writer would outrun the
-/// copying of rows to that shard.
+/// The slow node holds up only the new shard, not the shard being split. Unless the writer is
+/// throttled, it changes rows faster than they can be copied to the new shard.
 #[test]
 #[ignore = "full tier: waits a minute for a slow disk"]
 fn writer_is_slowed_until_the_copy_catches_up() {

@@ -119,8 +119,8 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         recover(&cluster, " --shard 1");
         run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
         cluster.kill(3);
-        // Restart the shard's two other replicas, and transfer leadership between them until their
-        // term exceeds that of the recovered node.
+        // Restart the shard's two other replicas. Transfer leadership between them until their term
+        // exceeds the recovered node's term.
         cluster.node(4).start();
         cluster.restart(5);
         for name in ["n5", "n6"].repeat(3) {
@@ -313,8 +313,8 @@ fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
     cluster.kill(0);
     (0..2).for_each(|_| drop(add(&mut cluster, &[])));
     run(&cluster, "queue create q").ok();
-    // Wait until all five nodes vote. With n1 and n2 down, the next message is then stored on all
-    // three others.
+    // Wait until all five nodes vote. With n1 and n2 down, a majority then needs all three other
+    // nodes, so each of them stores the next message.
     until("five voters", s(60), || {
         (shards(&cluster)[0]["tolerance"] == 1).then_some(())
     });
@@ -358,7 +358,7 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
         .node(1)
         .wait_exit(s(30))
         .fails(8, &["may hold the last copy"]);
-    // The node must refuse to start again, even with no other member running to tell it.
+    // The node must again refuse to start, even though no other member is running to tell it so.
     cluster.kill(0);
     cluster.node(1).start();
     cluster

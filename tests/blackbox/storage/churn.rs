@@ -39,8 +39,8 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
             "--size",
             "1KiB",
         ];
-        // The rate is fixed because it determines how much the log grows between two checks of its
-        // size.
+        // Fix the publish rate, because the rate determines how far the log grows between two
+        // checks of the log's size.
         let time = ["--seconds", "1", "--warmup", "0s", "--rate", "8000"];
         let report = cluster.json(&[&["bench", "pipeline"], &load[..], &time].concat());
         assert_eq!(report["verified"], true, "{report}");

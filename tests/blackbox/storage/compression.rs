@@ -16,7 +16,8 @@ fn run(cluster: &Cluster, line: &str) -> String {
 fn queue_with_mixed_compression_keeps_its_messages_after_a_crash_or_restore() {
     let mut cluster = Cluster::start(3, &[]);
     let lines = orders::file(2000);
-    // Whole batches, because the size of a producer's batches depends on timing.
+    // Publish whole batches over HTTP. A producer would form its own batches, and their sizes would
+    // depend on timing.
     let messages: Vec<_> = lines.lines().map(|line| json!({ "body": line })).collect();
     let api = Curl::new(&cluster.nodes()[0].http_addr);
     let api = api.header("Content-Type: application/vnd.quorate.batch+json");

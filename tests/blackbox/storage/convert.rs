@@ -12,8 +12,9 @@ use quorate_proto::v1::{self, consumer_client::ConsumerClient, state_client::Sta
 
 use crate::harness::{Cluster, root, runtime};
 
-/// Unpacks three data directories written by that release into `old/`. `how` says how it ended:
-/// `stopped`, `killed`, or `refused` (killed after a command that exceeds today's limits).
+/// Unpacks into `old/` three data directories written by release `1b0962f`. `how` says how that
+/// cluster ended: `stopped`, `killed`, or `refused` (killed after a command that exceeds today's
+/// limits).
 pub fn unpack(how: &str, dir: &Path) -> PathBuf {
     let archive = root().join(format!("tests/blackbox/golden/lmdb-{how}.tar.gz"));
     assert!(
@@ -37,8 +38,8 @@ fn convert(cluster: &Cluster, nodes: &[&str], flags: &[&str]) -> crate::harness:
     cluster.quorate(&[&["cluster", "convert", "--data-dir", &to], &from[..], flags].concat())
 }
 
-/// A clock fixed at just after the time when the fixtures were written. By the real clock, their
-/// leases and delays have ended.
+/// A clock fixed at just after the time when the fixtures were written. With the real clock, the
+/// leases and delays in the fixtures would already have ended.
 struct FixtureClock;
 
 impl Clock for FixtureClock {

@@ -239,8 +239,8 @@ fn full_state_database_rejects_publishes_without_crashing() {
     fill_and_drain(&orders::file(20_000));
 }
 
-/// Like the previous test, but with bodies that each take two state pages once they are moved out
-/// of the log.
+/// Fills and drains the state database with large bodies. Each body takes two LMDB pages once it is
+/// moved out of the log.
 #[test]
 fn state_database_full_of_large_bodies_can_be_drained() {
     fill_and_drain(&format!("{}\n", "b".repeat(4_100)).repeat(5_000));
@@ -322,8 +322,8 @@ fn leader_reports_and_outlives_a_follower_that_returns_with_an_old_disk() {
         let log = cluster.node(leader).log_tail();
         log.contains("its disk lost data").then_some(())
     });
-    // Each read sends a heartbeat, which the follower answers with a log conflict. The leader must
-    // survive that.
+    // Each read makes the leader send a heartbeat, and the follower answers with a log conflict.
+    // The leader must survive those conflicts.
     for _ in 0..10 {
         assert_eq!(cluster.stat("q", "length"), 1);
     }

@@ -17,8 +17,8 @@ pub fn remove(dir: &std::path::Path) {
     });
 }
 
-/// Guarantees P1, P8: no write to deleted files is acknowledged. Another node takes over within
-/// seconds, and this one rejoins as a new member.
+/// Guarantees P1, P8: a node acknowledges no write to deleted files. Another node takes over within
+/// seconds, and the node that lost its directory rejoins as a new member.
 #[test]
 fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
@@ -217,7 +217,8 @@ fn node_works_but_warns_when_its_log_is_on_tmpfs_without_direct_io() {
     );
 }
 
-/// Guarantee P12: writes that a disk cannot accept stay with the sender.
+/// Guarantee P12: a node with a hung disk applies backpressure to senders instead of buffering
+/// their writes.
 #[test]
 fn memory_stays_bounded_when_a_disk_hangs_under_load() {
     let stall = Stall::build();

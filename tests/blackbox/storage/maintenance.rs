@@ -277,8 +277,8 @@ fn offline_inspection_reads_past_corruption() {
     }
 }
 
-/// A member that awaits its snapshot knows no members yet, so it must leave status requests to
-/// other nodes.
+/// A new member knows no other members until its snapshot arrives. Meanwhile it must leave status
+/// requests to other nodes.
 #[test]
 fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);
@@ -295,7 +295,8 @@ fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let new = cluster.add("n2");
     let began = Instant::now();
     cluster.restart(new);
-    // The node knows no members until the snapshot arrives, which must not look like a lost quorum.
+    // The new node knows no members until the snapshot arrives. `cluster status` must not report
+    // that as a lost quorum.
     let endpoint = format!("http://{}", cluster.nodes()[new].client_addr);
     assert_eq!(
         cluster

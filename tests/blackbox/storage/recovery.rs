@@ -20,8 +20,8 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     let seen = cluster.replica(away).last;
     assert_eq!(cluster.node(away).stop(), 0, "SIGTERM is an orderly end");
 
-    // Queued messages pin their log segments up to a limit, so send enough other traffic to exceed
-    // it.
+    // Queued messages keep their log segments from being purged, but only until the log reaches a
+    // size limit. Send enough other traffic to exceed that limit.
     let more = cluster.file("more.jsonl", orders::file(500));
     cluster
         .quorate(&["publish", "orders", "--file", &more])

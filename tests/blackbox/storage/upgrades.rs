@@ -216,8 +216,8 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     let lines = cluster.path("lines");
     std::fs::write(&lines, "x\n".repeat(MESSAGES as usize)).expect("a file");
     let load = Load::start(&cluster, &cluster.endpoints());
-    // Begin each upgrade step by dead-lettering a whole queue, so that this work, which spans many
-    // log entries, overlaps with the upgrade.
+    // Begin each upgrade step by dead-lettering a whole queue. That work spans many log entries, so
+    // it is still in progress during the step.
     for step in 0..4 {
         run(
             &cluster,
@@ -387,7 +387,7 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
             joins::begin_as_before_version_7(&client, partition).await;
         }
         // Until format version 7 is active, a new client must find the events and fan-ins that old
-        // clients began, and may begin none outside partition 0.
+        // clients began. It must not begin any outside partition 0.
         let (_, outcomes) = client
             .transaction()
             .signal("paid-1", &1)
@@ -408,7 +408,8 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
             .expect_err("a new name");
         assert_eq!(refused.reason(), Some(&Reason::CrossPartition));
     });
-    // Partition 2 lacks this queue, so its messages wait both there and in partition 0.
+    // Partition 2 does not have this queue, so messages published from there pass through
+    // partition 0. Some wait in each of the two partitions.
     run(&cluster, "queue create mail --partitions 2 --max-length 1").ok();
     run(&cluster, "publish mail full --partition 1").ok();
     let http = Curl::new(&cluster.nodes()[0].http_addr);

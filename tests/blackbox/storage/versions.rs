@@ -29,8 +29,8 @@ struct FakeLeader {
 }
 
 impl FakeLeader {
-    /// Kills all nodes but one follower, and leads it in a later term. Also returns the follower's
-    /// index.
+    /// Kills all nodes but one follower, and poses as that follower's leader in a later term. Also
+    /// returns the follower's index.
     fn replace_leader_of(cluster: &mut Cluster) -> (Self, usize) {
         cluster.quorate(&["queue", "create", "q"]).ok();
         cluster.converge();
@@ -228,8 +228,8 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     );
 }
 
-/// Guarantee P10: divergence is also detected in an idle cluster, which never reaches the
-/// checkpoint at every 64th entry.
+/// Guarantee P10: divergence is also detected in an idle cluster. Digests are normally compared at
+/// every 64th entry, and an idle cluster never reaches the next one.
 #[test]
 fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);

@@ -64,8 +64,8 @@ fn server_config_changes_restart_pods_but_scaling_and_service_changes_do_not() {
     );
 }
 
-/// Kubernetes rejects changes to immutable fields, so a new chart version could not upgrade an old
-/// one.
+/// Kubernetes rejects changes to immutable fields. If a new chart version changed one, existing
+/// releases could not be upgraded.
 #[test]
 fn chart_upgrade_does_not_change_immutable_fields() {
     let dir = tempfile::tempdir().expect("a directory");

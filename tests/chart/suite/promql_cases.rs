@@ -61,10 +61,10 @@ pub const HEALTHY_SERIES: [(&str, &str, &str); 32] = [
     ("quorate_queue_oldest_age_seconds queue=q", "20", ""),
 ];
 
-/// The series that change, and the alerts that must fire at given minutes. None may fire at
-/// minute 8.
-/// A change is a series prefix, in which `n` matches all nodes, and per-minute values in promtool's
-/// notation, in which `=` is the healthy value. A prefix that matches nothing adds a series.
+/// A test case: a list of changes to the healthy series, and the alerts that must fire at given
+/// minutes. No alert may fire at minute 8. Each change has a series prefix and per-minute values in
+/// promtool's notation. In a prefix, `n` matches all nodes; a prefix that matches nothing adds a
+/// series. In the values, `=` stands for the healthy value.
 pub type Case = (
     &'static [(&'static str, &'static str)],
     &'static [(u32, &'static [&'static str])],
@@ -277,8 +277,8 @@ pub const CASES: [Case; 53] = [
         &[("n1 quorate_queue_parked", "0x9 3x90")],
         &[(13, &["QuorateParkedGrow"]), (50, &[])],
     ),
-    // A workflow run is parked. Unlike the alert for parked messages, this one lasts until the run
-    // is resumed.
+    // A workflow run is parked. The alert for parked runs lasts until the run is resumed, unlike
+    // the alert for parked messages.
     (
         &[
             (
@@ -325,7 +325,8 @@ pub const CASES: [Case; 53] = [
         )],
         &[(22, &["QuorateQueueBehind"]), (35, &[])],
     ),
-    // One of a data shard's three voters is silent, though it answers in shard 0, which has five.
+    // One of a data shard's three voters is silent. The same node still answers in shard 0, which
+    // has five voters.
     (
         &[
             ("n1 quorate_members", "5x60"),
@@ -353,8 +354,8 @@ pub const CASES: [Case; 53] = [
         ],
         &[(30, &["QuorateMemberSilent"])],
     ),
-    // A data shard's leader has lost its majority, while its node still reports ready because shard
-    // 0 is healthy.
+    // A data shard's leader has lost its majority. The leader's node still reports ready, because
+    // shard 0 is healthy.
     (
         &[
             ("n2 quorate_leader shard=1", "1x60"),
@@ -427,8 +428,8 @@ pub const CASES: [Case; 53] = [
         ],
         &[(19, &[]), (24, &["QuorateOutboxStalled"]), (35, &[])],
     ),
-    // A standby outbox relay takes over, and the former one keeps reporting the last backlog age
-    // that it saw.
+    // A standby outbox relay takes over. The formerly active relay keeps reporting the last backlog
+    // age that it saw.
     (
         &[
             ("r1 quorate_outbox_active", "1x9 0x50"),

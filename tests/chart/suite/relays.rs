@@ -229,8 +229,8 @@ fn relay_alerts_come_with_relays_and_have_the_label_that_they_need() {
     );
 }
 
-/// A relay has no readiness probe, because Helm's `--wait` needs every pod to be ready, even one
-/// that the upgrade does not touch.
+/// A relay has no readiness probe. Helm's `--wait` needs every pod to be ready, so an unready relay
+/// would block even upgrades that do not touch it.
 #[test]
 fn a_relay_that_has_started_stays_ready_for_kubernetes() {
     let objects = example("relays").objects();

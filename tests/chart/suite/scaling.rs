@@ -167,8 +167,8 @@ fn scale_down_hook_deadline_allows_an_hour_for_replica_moves() {
     );
 }
 
-/// On a scale-up, new pods start before the old ones restart with the new settings, and join in any
-/// order.
+/// On a scale-up, the new pods start before the old pods restart with the new settings. The new
+/// pods also join in any order.
 #[test]
 fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
     let upgrade = |from: &str, to: &str| {

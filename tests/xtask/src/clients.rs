@@ -77,8 +77,8 @@ fn package_client_crates() -> bool {
         && std::fs::remove_dir_all(root().join(target)).is_ok()
 }
 
-/// Builds the native modules. `--tests` gives dependencies the same features as in the Rust tests,
-/// so they are built only once.
+/// Builds the native modules of the Python and TypeScript clients. `--tests` gives dependencies the
+/// same features as in the Rust tests, so that the dependencies are built only once.
 pub fn build() -> bool {
     step("native modules", || {
         cargo(
@@ -106,8 +106,8 @@ pub fn check_with(profile: &str, folder: &str, what: &str) -> bool {
         .arg(what)
         .env("QUORATE_BIN", built(profile).join("quorate"));
     script.env("QUORATE_NATIVE_DIR", built("debug"));
-    // These suites run in parallel with others, so give them their own ports. Otherwise another
-    // suite could take the port of a killed node.
+    // The AMQP and Kafka suites run in parallel with the others, so give them their own port range.
+    // Otherwise another suite could take the port of a killed node.
     if [AMQP, KAFKA].contains(&folder) {
         script.env("TEST_FIRST_PORT", "20000");
     }

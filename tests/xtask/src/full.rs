@@ -131,16 +131,16 @@ fn run_benchmarks() -> bool {
     check("micro") & check("rivals")
 }
 
-/// Runs the Kafka suites with an optimised server, because librdkafka's test 174 has a time limit
-/// that an unoptimised one exceeds. `run_release_checks` reuses this build.
+/// Runs the Kafka suites with an optimised server. An unoptimised server exceeds the time limit of
+/// librdkafka's test 174. `run_release_checks` reuses this build.
 fn run_kafka_suites() -> bool {
     step("optimised server", || {
         cargo("build --locked --package quorate-cli --profile dist", &[])
     }) && clients::check_with("dist", clients::KAFKA, "full")
 }
 
-/// Runs the release checks with an optimised server. The image's size limit applies only to such a
-/// build, so the ordinary tests cannot check it.
+/// Runs the release checks with an optimised server. They include the container image's size limit,
+/// which the ordinary tests cannot check with their unoptimised build.
 fn run_release_checks() -> bool {
     let server = clients::built("dist").join("quorate");
     let image = || run::run(command("helm/image/test.sh").arg(&server));

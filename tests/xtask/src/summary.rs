@@ -17,8 +17,8 @@ struct Summary {
     passed: u64,
     failed: u64,
     failures: Vec<String>,
-    /// The location of each test panic, with the first line of its message. Repeating them at the
-    /// end keeps them in a truncated log.
+    /// The location of each test panic, with the first line of its message. The panics are printed
+    /// again at the end, so that they survive if the start of the log is cut off.
     panics: Vec<String>,
     awaits_message: bool,
 }

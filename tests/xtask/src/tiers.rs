@@ -9,7 +9,8 @@ use crate::summary::{run_tests, runs_started, step, tests_run};
 use crate::unchanged::skip_or_run;
 use crate::{clients, lint};
 
-/// The packages to test. It excludes xtask, whose tests are the source rules that `tidy` runs.
+/// Cargo's arguments for the packages to test. They exclude xtask, because its tests are the source
+/// rules, and `tidy` runs those.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
 const POLL: Duration = Duration::from_millis(200);
 const NO_CHART: &str = "--exclude quorate-chart-tests";
@@ -29,8 +30,8 @@ const SLOW_MODULES: [&str; 5] = [
 ];
 /// The packages that contain or use the gateways and the HTTP API, as a nextest filter.
 const GATEWAY_PACKAGES: &str = "rdeps(quorate-gateway)+rdeps(quorate-http)+rdeps(quorate-kafka)";
-/// Paths that can affect only the tests of `GATEWAY_PACKAGES`: other packages' tests neither build
-/// nor read them.
+/// Paths that can affect only the tests of `GATEWAY_PACKAGES`. The tests of other packages neither
+/// build nor read these paths.
 const ABOVE_THE_CORE: &[&str] = &[
     "node/cli/src",
     "node/console",
@@ -67,8 +68,8 @@ pub fn tidy() -> bool {
     })
 }
 
-/// The quick checks to run while editing. They select the whole workspace, to get the same features
-/// as `test` and share its build.
+/// The quick checks to run while editing. They select the whole workspace, so that Cargo resolves
+/// the same features as for `test` and can reuse that build.
 pub fn check() -> bool {
     // The skipped test fills entries to their limits, which takes a minute.
     let mut tests = runner(
@@ -119,14 +120,14 @@ fn run_product_tests() -> bool {
     }
 }
 
-/// Builds the simulator at a low priority while `tests` runs, since the product's tests often wait
-/// and leave CPU time. A failure is ignored here, and reported by the later build.
+/// Builds the simulator at a low priority while `tests` runs. The product's tests often wait, which
+/// leaves CPU time free. A build failure is ignored here; the later, regular build reports it.
 fn build_simulator_during(tests: impl FnOnce() -> bool) -> bool {
     let before = runs_started();
     let (running, ended) = mpsc::sync_channel::<()>(0);
     let build = move || {
-        // Wait until the tests have started, because their own build needs Cargo's lock on the
-        // build directory.
+        // Wait until the tests are running. Until then they are being built, and that build needs
+        // Cargo's lock on the build directory.
         while runs_started() == before && ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout)
         {
         }
@@ -155,8 +156,8 @@ pub fn named(parts: &[&str]) -> bool {
     done
 }
 
-/// The suites that CI runs in addition to `test`. Those with real processes often wait, so the
-/// simulations run in parallel with them.
+/// Runs the suites that CI needs in addition to `test`. The suites with real processes spend much
+/// time waiting, so the simulations run in parallel with them.
 pub fn suites() -> bool {
     let slow = format!("{NO_CHART} -- {}", SLOW_MODULES.join(" "));
     let processes = || run_test_step("slow product tests", PRODUCT, &slow) & clients::test();

@@ -70,7 +70,8 @@ async fn advanced_test_clock_survives_a_node_restart() {
 async fn isolated_leader_is_replaced_and_rejoins_the_quorum_once_the_network_heals() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
-    // The second round tests healing: its majority needs the node that was isolated in the first.
+    // The second round shows that `heal` works: a majority then needs the node that the first round
+    // isolated.
     for round in 1..=2 {
         let old = cluster.leader().await;
         cluster.partition(&[&old]);

@@ -59,8 +59,8 @@ async fn nightly_schedule_fires_daily_also_when_the_clock_advances_by_days() {
         let left = next
             .duration_since(SystemTime::now() + (nights - 1) * DAY)
             .unwrap_or_default();
-        // Advance to one second after the due time. On later nights, the test's and the cluster's
-        // clocks are days apart.
+        // Advance to one second after the due time. After the first night, advance by a whole day
+        // instead of `left`, because the cluster's clock is then days ahead of the test's.
         cluster
             .advance(if nights == 1 {
                 left + Duration::from_secs(1)

@@ -46,8 +46,8 @@ const UNREADABLE: [&str; 4] = [
     "protocol error",
     "Missing request",
 ];
-/// An expected error: some random calls start a valid shard split, and others then arrive during
-/// its handover.
+/// An error that is expected. Some random calls start a valid shard split, and calls that arrive
+/// during the split's handover get this error.
 const MOVING: &str = "the namespace is moving to another shard";
 /// The prefix for outcomes that indicate a server error instead of bad input.
 const SERVER_ERROR: &str = "a fault of the node";

@@ -80,8 +80,9 @@ async fn repeat_until(cluster: &Cluster, line: &str, done: impl Future<Output = 
     }
 }
 
-/// Publishes whenever free space is at least twice the reserve. Purging the Raft log frees space
-/// again, and a node that is filling up purges without waiting.
+/// Keeps the disk almost full, by publishing whenever free space is at least twice the reserve. One
+/// publish is not enough: a node that is low on space purges its Raft log at once, and that frees
+/// space again.
 async fn keep_almost_full(cluster: &Cluster, publish: &str) {
     let node = &cluster.nodes[0];
     let reserve = node

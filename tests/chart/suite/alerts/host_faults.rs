@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A library that is loaded before libc. It reads the clock offset in seconds and the sync latency
-/// in milliseconds from a file that the test writes. The latency also applies to `O_DSYNC` writes.
-/// Sync calls do not reach the disk, so that timing does not depend on its other users.
+/// The C source of an `LD_PRELOAD` library that fakes clock skew and slow syncs. It reads the clock
+/// offset in seconds and the sync latency in milliseconds from a file that the test writes. The
+/// latency also applies to `O_DSYNC` writes. Sync calls never reach the real disk, so that other
+/// programs' disk use cannot affect the timing.
 const SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -17,8 +17,8 @@ use super::rules;
 
 /// How often to poll the alerts.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long to wait for an alert. The longest rule needs two hours, shortened to one minute here,
-/// and a late scrape response restarts that period.
+/// How long to wait for an alert. The slowest rule fires after two hours, which this test shortens
+/// to one minute. A late scrape response restarts that minute, so allow for more than two.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The firing alerts, as pairs of job and alert name.
@@ -36,8 +36,8 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts Prometheus. Each job has a name, a cluster and extra scrape settings, which may name
-    /// other targets than its nodes.
+    /// Starts Prometheus. Each job has a name, a cluster and extra scrape settings. The settings
+    /// may replace the cluster's nodes with other scrape targets.
     pub fn start(dir: &Path, jobs: &[(&str, &Cluster, Value)]) -> Self {
         let (text, all) = rules::shortened();
         fs::write(dir.join("rules.json"), text).expect("the rules");
@@ -89,8 +89,9 @@ impl Prometheus {
         }
     }
 
-    /// Asserts that these alerts are not firing, runs `cause`, and waits until they fire. List them
-    /// in firing order, or the printed times will be too long.
+    /// Asserts that these alerts are not firing, runs `cause`, and waits until they fire. List the
+    /// alerts in the order in which they fire. Otherwise the times to fire that this prints are too
+    /// long.
     pub async fn fires(&self, job: &str, alerts: &[&str], cause: impl Future<Output = ()>) {
         for alert in alerts {
             assert!(

@@ -115,8 +115,8 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         .await;
 }
 
-/// Makes 100 logins with a wrong token. They run concurrently, or they would miss the alert's
-/// shortened window on a busy host.
+/// Makes 100 logins with a wrong token. They run concurrently, because on a busy host sequential
+/// logins would not fit into the alert's time window.
 async fn fail_logins(cluster: &Cluster, dir: &Path) {
     let start = |_| {
         cluster
@@ -223,8 +223,8 @@ async fn trigger_blocked_transit_alert(prometheus: &Prometheus, cluster: &Cluste
         .quorate("queue create narrow --partitions 2 --shards 1 --max-length 1")
         .await;
     cluster.quorate("publish narrow first --partition 1").await;
-    // Set up a queue whose expired messages are forwarded to `narrow`. The key used below maps to
-    // its full partition.
+    // Set up a queue whose expired messages are forwarded to `narrow`. The key `d` maps to the
+    // partition of `narrow` that is full.
     cluster
         .quorate("queue create feeder --ttl 1ms --forward expired=narrow")
         .await;

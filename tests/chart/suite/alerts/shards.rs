@@ -24,8 +24,9 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
     cluster
         .retry_until_success("namespace create busy --partitions 1")
         .await;
-    // Shard 1 lags behind the catalogue either way: if it had confirmed its namespace before the
-    // kills, it misses the pause of rebalancing.
+    // Kill two of shard 1's nodes, then change the catalogue by pausing rebalancing. Shard 1 misses
+    // that change, so it lags behind the catalogue even if it had confirmed its namespace before
+    // the kills.
     let outage = async {
         n2.kill().await;
         n3.kill().await;

@@ -28,8 +28,8 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let sized = |bytes: &[u8]| [&(bytes.len() as u32).to_be_bytes(), bytes].concat();
     let frame = |kind, payload: &[u8]| [&[kind, 0, 1][..], &sized(payload), &[0xCE]].concat();
     let header = |properties: &[u8]| frame(2, &[&[0, 60][..], &[0; 10], properties].concat());
-    // Most mutations would break a length field, so also wrap the input in valid framing as each
-    // inner part.
+    // Most mutations would break a length field and be rejected early. So also wrap the input in
+    // valid framing: as a method, as message properties and as a field table.
     read(data);
     read(&frame(1, data));
     read(&header(data));

@@ -173,7 +173,8 @@ fn describe_impl(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
     Some((path.path.segments.last()?.ident.to_string(), lines))
 }
 
-/// Renders a signature without argument names, which callers cannot depend on.
+/// Renders a signature without its argument names. Callers cannot depend on those names, so they
+/// are not part of the API.
 fn signature(signature: &Signature) -> String {
     let mut signature = signature.clone();
     for input in &mut signature.inputs {

@@ -130,8 +130,9 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     assert_none(
         &uses(
             &["TcpListener::bind", "TcpStream::connect"],
-            // The simulator uses turmoil's types of the same names, which simulate the network. The
-            // chaos gateway binds its own port, to keep it while its runtime is replaced.
+            // The simulator uses turmoil's simulated network types, which have the same names. The
+            // chaos gateway binds its own port, so that the port stays bound while the gateway's
+            // runtime is replaced.
             &[
                 "node/raft/src/transport.rs",
                 "client/src/connect.rs",
@@ -210,7 +211,8 @@ fn site_prefix(path: &str) -> String {
         .trim_end_matches(".rs")
         .rsplit('/')
         .next();
-    // Fault profiles name the hooks, so the node's crates share one prefix.
+    // The node's crates share the prefix `node`, because the simulator's fault profiles refer to
+    // the hooks by name.
     let krate = match krate.rsplit('/').next().unwrap_or_default() {
         "service" | "net" | "grpc" | "server" => "node",
         other => other,

@@ -111,8 +111,8 @@ async fn consumer_with_a_credit_of_one_receives_from_all_partitions_fairly() {
         let delivery = next(&mut consumer).await;
         assert!(delivery.attempt == 1 && consumer.try_next().is_none());
         served.push(delivery.value);
-        // Keep the delivery alive after the transaction acknowledges it: it must no longer use up
-        // the consumer's credit.
+        // Never drop the delivery. Once the transaction has acknowledged it, it must not use up the
+        // consumer's credit even though it still exists.
         client.transaction().ack(&delivery).commit().await.unwrap();
         std::mem::forget(delivery);
     }

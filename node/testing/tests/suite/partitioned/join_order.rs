@@ -6,8 +6,8 @@ use quorate_client::{Job, Quotas, Transaction};
 use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// The number of transactions that precede the fan-in or event. It is large enough that a later
-/// message would overtake theirs if order were not enforced.
+/// The number of transactions committed before the fan-in or event. With this many, the message of
+/// the fan-in or event would overtake their messages if order were not enforced.
 const EARLIER: u32 = 12;
 
 /// Commits transactions in partition 1 that publish to the full queue `next`, then one that
@@ -226,8 +226,8 @@ async fn fan_in_does_not_wait_for_messages_at_the_byte_quota() {
         keyed("done".into()),
     );
     assert_refused(step.commit().await, &Reason::InTransit);
-    // The fan-in's message must be delivered despite the quota, since its handler would delete the
-    // large result and so free the quota.
+    // The fan-in's message must be delivered although the quota is full. Handling that message is
+    // what would delete the large result and free the quota.
     let mut consumer = target.consumer().attach().await.unwrap();
     assert_eq!(
         within_timeout(consumer.next())

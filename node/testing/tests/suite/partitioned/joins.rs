@@ -493,8 +493,8 @@ async fn children_do_not_overtake_their_parents_deletion_of_a_new_or_open_name()
             commit_for_outcome(child().ack(&next(&mut consumer).await)).await,
             StepOutcome::Kept
         );
-        // This commit returns only after the worker's deletion of the fan-in, which was relayed
-        // earlier, has arrived.
+        // Wait for the worker's deletion of the fan-in to arrive. Relaying keeps order, so this
+        // later commit returns only after the deletion has been applied.
         client
             .partition(1)
             .transaction()

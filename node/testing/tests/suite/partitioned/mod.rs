@@ -25,8 +25,8 @@ use quorate_client::{
 };
 use quorate_testing::TestCluster;
 
-/// The test timeout. It exceeds the 30 s after which a consumer of an unpartitioned queue looks for
-/// new partitions.
+/// The test timeout. A consumer of an unpartitioned queue looks for new partitions only after 30 s,
+/// so the timeout must be longer than that.
 const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A cluster with the queue `q`, which is ordered by key and has all its partitions in one shard.

@@ -157,8 +157,8 @@ async fn waiting_transaction_does_not_hold_up_the_later_ones_of_its_client() {
         .transaction()
         .publish(&client.queue::<u32>("next"), follow_up_message(0))
         .commit();
-    // Commit more transactions than a session allows between its oldest unfinished one and its
-    // newest.
+    // A producer session limits how far its newest transaction may be ahead of its oldest
+    // unfinished one. Commit enough transactions to exceed that limit.
     let later = async {
         for _ in 0..42 {
             let some = (0..100).map(|_| client.transaction().put("key", "1").commit());

@@ -39,8 +39,9 @@ async fn signal_overtakes_starts_that_wait_at_the_quota() -> Result<(), Error> {
         };
         client.namespaces().update("default", quotas, None).await?;
 
-        // Writing a KV key pins each transaction to the source partition, so that its messages must
-        // be relayed. More of them will wait than one relay batch holds.
+        // Writing a KV key pins each transaction to the source partition, so its messages must be
+        // relayed to the workflow's partition. The test leaves more messages waiting than fit in
+        // one relayed batch.
         let at_source = || {
             client
                 .partition(source)

@@ -16,7 +16,8 @@ use crate::wire::{self, Lease, list, millis, text};
 /// The handlers that are waiting for the suite's `finish` command, by lease.
 pub(crate) type Jobs = Arc<Mutex<BTreeMap<Lease, oneshot::Sender<Value>>>>;
 
-/// Reports a handler's cancellation, which a worker performs by dropping it.
+/// A guard that reports a handler's cancellation to the test suite. A worker cancels a handler by
+/// dropping its future, and this guard with it.
 struct Waiting(Jobs, Lease);
 
 impl Drop for Waiting {

@@ -12,7 +12,8 @@ use quorate_client::{
 };
 use serde_json::{Map, Value, json};
 
-/// Selects a codec at run time. The client has none for text.
+/// A body codec that is chosen at run time. It adds plain text, for which the Rust client has no
+/// codec.
 #[derive(Clone)]
 pub(crate) enum Format {
     Json,
