@@ -7,8 +7,8 @@ use crate::random::Random;
 const FIRST: Duration = Duration::from_millis(10);
 const LAST: Duration = Duration::from_millis(500);
 
-/// Grows by 50% per retry, from 10 ms to 500 ms. Each wait is a random 50 to 100% of that, so
-/// clients that lost the same leader do not all retry at once.
+/// A retry delay that grows by 50% per retry, from 10 ms to 500 ms. Each wait is a random 50 to
+/// 100% of the delay, so clients that lost the same leader do not all retry at once.
 pub(crate) struct Backoff {
     next: Duration,
 }

@@ -26,8 +26,8 @@ use crate::status::{Verdict, classify};
 /// # }
 /// ```
 pub struct Backup {
-    /// Keeps the first error. Otherwise the stream would just end, and the backup would look
-    /// complete.
+    /// The response stream, or its first error. Without the stored error, a later read would see
+    /// the end of the stream, and the backup would look complete.
     answers: Result<Streaming<v1::BackupResponse>, Error>,
     timeout: Duration,
 }

@@ -34,7 +34,7 @@ impl<T, C> Queue<T, C> {
         self.wait_in("", id, at_most).await
     }
 
-    /// Like [`Queue::wait`], in any subscription. Zero does not wait.
+    /// Like [`Queue::wait`], in any subscription. If `at_most` is zero, it does not wait.
     ///
     /// # Errors
     /// Same as [`Queue::wait`].
@@ -71,8 +71,9 @@ impl<T, C> Queue<T, C> {
 }
 
 impl Client {
-    /// Reports progress on a message, as JSON of at most 1 KiB, which its [`MessageStatus`] shows.
-    /// It also renews the lease. It is ignored if the message has no id, or no statuses are kept.
+    /// Reports progress on a message and renews its lease. The report is JSON of at most 1 KiB, and
+    /// appears in the message's [`MessageStatus`]. The report is ignored if the message has no id,
+    /// or no statuses are kept.
     ///
     /// # Errors
     /// Reason `PRECONDITION_FAILED` if the lease has ended, for example because the message was

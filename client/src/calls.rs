@@ -100,9 +100,9 @@ impl Caller {
         decode(answer.map_err(Failed::into_write_error)?).map_err(Error::unknown)
     }
 
-    /// [`Caller::write`] for a request that registers `credentials`. If the response is lost, it
-    /// checks whether they work. A retry cannot tell, because creating the first user locks out the
-    /// unauthenticated creator.
+    /// [`Caller::write`] for a request that registers `credentials`. If the response is lost, this
+    /// tries to log in with them. Retrying the request would not reveal the outcome: once the first
+    /// user exists, unauthenticated requests are refused.
     pub(crate) async fn register<Q: Unary>(
         &self,
         request: Q,
@@ -185,8 +185,8 @@ impl Caller {
             .collect()
     }
 
-    // Boxed here and below, so that the call is compiled once and does not enlarge every future
-    // that awaits it.
+    // Sends the call to the leader. The future is boxed, so that it is compiled once and does not
+    // enlarge every future that awaits it.
     fn call_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
         self.call_leader_with_timeout(deadline, ATTEMPT_FIRST, call)
     }

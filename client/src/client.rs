@@ -51,7 +51,8 @@ use crate::workflow::{Run, RunError, Step, Workflow};
 #[derive(Clone)]
 pub struct Client {
     core: Core,
-    /// The lease that the transactions of [`Job::local`] require.
+    /// The job's lease, if [`Job::local`] created this client. The client's transactions then
+    /// commit only while the lease is held.
     job: Option<JobLease>,
 }
 
@@ -162,7 +163,7 @@ impl Client {
     #[must_use]
     pub fn in_namespace(&self, namespace: impl Into<String>) -> Self {
         let calls = self.core.calls.in_namespace(&namespace.into());
-        // The transaction session belongs to one namespace, so it cannot be shared.
+        // Create a new `Core`: a transaction session belongs to one namespace and cannot be shared.
         Self::of(Core::new(calls, Arc::clone(&self.core.tracer)))
     }
 
@@ -199,8 +200,8 @@ impl Client {
         Self::of(self.core.unbound())
     }
 
-    /// Returns a client that is bound to the partition of a delivery, or this one if its queue has
-    /// none. See [`Job::local`].
+    /// Returns a client that is bound to the partition of a delivery, or a clone of this client if
+    /// the delivery's queue is not partitioned. See [`Job::local`].
     #[must_use]
     pub fn local_to<T>(&self, delivery: &Delivery<T>) -> Self {
         delivery
@@ -223,8 +224,8 @@ impl Client {
         Topology::new(self.core.calls.clone())
     }
 
-    /// Replaces the token or password of this client, its clones and its sessions with that of
-    /// `other`, for example before a token expires. Does nothing unless both were built with
+    /// Copies the token or password of `other` to this client, its clones and its sessions. Use it
+    /// to replace a token before it expires. Does nothing unless both clients were built with
     /// credentials.
     pub fn adopt_credentials(&self, other: &Client) {
         self.core
@@ -314,8 +315,8 @@ impl Client {
 }
 
 impl Step {
-    /// Returns a client that is bound to the workflow run's partition, whose KV keys the step can
-    /// write.
+    /// Returns a client that is bound to the workflow run's partition. The step can write the KV
+    /// keys of that partition.
     pub fn client(&self) -> Client {
         Client::of(self.core().clone())
     }
@@ -329,9 +330,9 @@ impl<T> Job<T> {
 
     /// Returns a client that is bound to this message's partition, or the worker's client if the
     /// queue has no partitions. Use it for KV keys that belong to the message's key. A transaction
-    /// of [`Job::client`] cannot write keys beside a partitioned message, because a shared key
-    /// would become one per partition. Its transactions require the lease, like those of
-    /// [`Job::transaction`].
+    /// of [`Job::client`] cannot both settle a partitioned message and write keys: each partition
+    /// would get its own copy of a shared key. The returned client's transactions require the
+    /// lease, like those of [`Job::transaction`].
     ///
     /// ```no_run
     /// # use quorate_client::{Error, Job, Transaction};
@@ -448,8 +449,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Authenticates with a token read from a file, which must be readable only by its owner and
-    /// group. The file is reloaded when it changes.
+    /// Authenticates with a token read from a file. Only the file's owner and group may have read
+    /// access. The file is reloaded when it changes.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.credentials = Some(CredentialSource::TokenFile(path.into()));

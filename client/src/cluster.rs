@@ -13,8 +13,8 @@ use crate::calls::Caller;
 use crate::connect::{Address, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 
-/// The timeout for asking a replica for the survivors. The replica itself waits one second for
-/// unresponsive members.
+/// How long to wait for a replica to list the members that survived a loss of quorum. The replica
+/// itself waits one second for unresponsive members.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Inspects and manages cluster members. Any node serves status requests; the leader handles
@@ -80,12 +80,12 @@ impl Cluster {
     }
 
     /// Starts moving namespaces, or partitions such as `shop@3`, from their shard to a new one, and
-    /// returns its id. They stay in use. The name of a namespace with partitions means partition 0.
-    /// The cluster chooses the nodes if `nodes` is empty.
+    /// returns the new shard's id. The namespaces stay available meanwhile. The name of a namespace
+    /// with partitions means partition 0. The cluster chooses the nodes if `nodes` is empty.
     /// [`layout`](Self::layout) shows the progress. A completed split cannot be undone.
     ///
-    /// Clients without shard support are refused afterwards, so a namespace that one has used
-    /// within a day needs `force`.
+    /// Clients without shard support are refused afterwards. If such a client has used one of the
+    /// namespaces within the last day, the split needs `force`.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID`, `UNKNOWN_NAMESPACE`, `UNKNOWN_MEMBER`,
@@ -128,8 +128,9 @@ impl Cluster {
         Ok(ClusterLoad::from_wire(load))
     }
 
-    /// Makes balancing keep the leadership of a data shard on a node. `None` removes that pin, and
-    /// the one that [`move_shard`](Self::move_shard) sets.
+    /// Pins the leadership of a data shard to the node `leader`, so that balancing keeps it there.
+    /// `None` unpins the leadership, and also the replicas that [`move_shard`](Self::move_shard)
+    /// pinned.
     ///
     /// # Errors
     /// Same as [`move_shard`](Self::move_shard).
@@ -153,7 +154,7 @@ impl Cluster {
     }
 
     /// Sets the number of voters in shard 0, 3 or 5. Data nodes and members then change their roles
-    /// to reach it, and a data node replaces a member that is lost.
+    /// to reach that number, and a data node replaces a member that is lost.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID`, `MEMBER_UNFIT` or `PERMISSION_DENIED`;
@@ -164,7 +165,7 @@ impl Cluster {
     }
 
     /// Starts or stops moving all data shard replicas off a node. [`remove`](Self::remove) also
-    /// starts it.
+    /// starts moving them.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or `PERMISSION_DENIED`;
@@ -272,7 +273,8 @@ impl Cluster {
 
     /// Permanently removes a member. Its data becomes unusable and its id is never reused. A node
     /// with the same name and an empty data directory may join later. A node with replicas of data
-    /// shards is removed when they have moved: repeat the call after [`Error::OutOfTime`].
+    /// shards is removed only after those replicas have moved, so repeat the call after
+    /// [`Error::OutOfTime`].
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `QUORUM_AT_RISK` if too few other

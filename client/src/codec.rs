@@ -37,7 +37,8 @@ pub trait Codec<T>: Clone + Send + Sync + 'static {
     fn content_type(&self) -> &str;
 
     /// Whether this codec handles the given MIME type; by default, its own type or an unspecified
-    /// one. Other types are never decoded, because some formats accept arbitrary bytes.
+    /// one. A body of any other type is never decoded: some formats accept arbitrary bytes and
+    /// would return a wrong value.
     fn accepts(&self, content_type: &str) -> bool {
         let own = mime_essence(self.content_type());
         is_unspecified(content_type)
@@ -65,9 +66,8 @@ fn mime_essence(content_type: &str) -> &str {
 
 /// JSON codec for any serde type; the default. Also accepts content types ending in `+json`.
 ///
-/// NaN and infinity are refused. A float, also in a `serde_json::Value`, is the nearest to the
-/// number that was written; declare `i128`, a decimal type or `RawValue` to keep longer numbers
-/// exact.
+/// NaN and infinity are refused. A number decodes to the nearest float, also in a
+/// `serde_json::Value`. Declare `i128`, a decimal type or `RawValue` to keep longer numbers exact.
 ///
 /// ```no_run
 /// # #[derive(serde::Serialize, serde::Deserialize)] struct Order { id: u64 }
@@ -161,8 +161,8 @@ impl Codec<Bytes> for Raw {
     }
 }
 
-/// Whether the content type says nothing about the body. That includes the form type, which
-/// `curl -d` sends for every body.
+/// Whether the content type says nothing about the body. The URL-encoded form type counts as
+/// unspecified, because `curl -d` sends it for every body.
 fn is_unspecified(content_type: &str) -> bool {
     content_type.is_empty()
         || mime_essence(content_type).eq_ignore_ascii_case("application/x-www-form-urlencoded")

@@ -87,8 +87,8 @@ pub trait Connector: Send + Sync + 'static {
     /// Any connection error. The client tries other endpoints and retries this one later.
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>>;
 
-    /// Whether connections stay within the process. Those get small flow-control windows, which
-    /// saves memory.
+    /// Whether connections stay within the process. In-process connections get small flow-control
+    /// windows to save memory.
     fn is_in_process(&self) -> bool {
         false
     }

@@ -48,8 +48,9 @@ type Predicate = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 /// and recreated.
 ///
 /// A partitioned source is copied partition by partition, or only in the partition of a bound
-/// client. The key is always in partition 0, and has the position of each. [`Copying::take_while`]
-/// and [`Copying::missed`] then apply to each partition, and the positions in [`Copied`] are sums.
+/// client. The progress key is always stored in partition 0, and holds a position for each
+/// partition. [`Copying::take_while`] and [`Copying::missed`] then apply to each partition, and the
+/// positions in [`Copied`] are sums.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -106,7 +107,8 @@ pub struct Copied {
 struct Progress {
     /// Position of the last message copied.
     position: u64,
-    /// Creation time of the target queue, in Unix milliseconds. A recreated queue has no copies.
+    /// Creation time of the target queue, in Unix milliseconds. If it changes, the queue was
+    /// recreated, so copying starts over.
     queue_created_at_ms: u64,
     /// Position of the last message copied from each partition, starting at partition 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -189,8 +191,9 @@ impl Copying {
         self.copied
     }
 
-    /// Positions that the last run could not copy, because the source no longer stored them. After
-    /// 1,000 ranges, the last one also spans the positions between further gaps.
+    /// Positions that the last run could not copy, because the source no longer stored them. At
+    /// most 1,000 ranges are kept. Further gaps extend the last range, so it may include positions
+    /// that were copied.
     pub fn missed(&self) -> &[Range<u64>] {
         &self.missed
     }

@@ -53,7 +53,8 @@ impl Credentials {
         let (value, file) = match given {
             None => return Ok(Self::default()),
             Some(CredentialSource::Token(token)) => (bearer(&token)?, None),
-            // A pipe can be read only once.
+            // Keep the path for rereading only if it is a regular file: a pipe can be read only
+            // once.
             Some(CredentialSource::TokenFile(path)) => {
                 (read_token_header(&path)?, path.is_file().then_some(path))
             }

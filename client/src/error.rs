@@ -69,7 +69,7 @@ pub enum Error {
     },
     /// The request was sent but got no response, so it may or may not have been applied. For
     /// messages, reopen the producer session by name and check `last_seq`. If
-    /// [`Error::is_committed`], it was applied, and only its arrival in another partition is
+    /// [`Error::is_committed`], the request was applied, and only its relay to another partition is
     /// unconfirmed.
     #[error("{}", describe_unknown(cause))]
     Unknown {
@@ -83,8 +83,9 @@ pub enum Error {
         /// The error of the earlier message.
         cause: Box<Error>,
     },
-    /// The cluster lost confirmed messages of this producer, and everything sent after them: it was
-    /// recovered from a member that did not have them, after the permanent loss of a majority.
+    /// The cluster lost confirmed messages of this producer, and everything sent after them. A
+    /// majority of the members was permanently lost, and the cluster was recovered from a member
+    /// without those messages.
     #[error("the cluster lost the last {count} confirmed messages of this producer")]
     Lost {
         /// Number of confirmed messages lost.
@@ -227,8 +228,8 @@ impl Error {
             .filter(|count| (1..=PARTITIONS_MAX).contains(count))
     }
 
-    /// Whether the request is committed, but did not reach another partition within the timeout. It
-    /// arrives when that partition is available, so do not repeat it.
+    /// Whether the request is committed, but did not reach another partition within the timeout. Do
+    /// not repeat the request: it is relayed once that partition is available.
     pub fn is_committed(&self) -> bool {
         self.reason() == Some(&Reason::InTransit)
     }

@@ -30,13 +30,13 @@ pub enum StepOutcome {
     /// The step completed the fan-in, or matched an event with the message waiting for it. The
     /// message is published.
     Delivered,
-    /// The step is recorded. Its fan-in still waits for other children, or its event for a signal
-    /// or a waiting message.
+    /// The operation is recorded, but nothing is published yet. A fan-in still waits for other
+    /// children. An event still lacks its signal or its waiting message.
     Kept,
     /// The fan-in or the wait for the event had timed out, or the wait was cancelled. Nothing is
     /// published.
     Late,
-    /// It repeats an earlier step, and has no effect.
+    /// The operation repeats an earlier one, and has no effect.
     Duplicate,
     /// The fan-in's or event's state is in another partition. The step is relayed there and applied
     /// exactly once.
@@ -148,8 +148,8 @@ impl Transaction {
     /// `timeout`. [`Delivery::event`] tells which. An event that was signalled up to seven days
     /// earlier counts.
     ///
-    /// The state is in the key `event/NAME`. A name has one waiter. The message gets the id
-    /// `event/NAME`, and has at most 45 KiB.
+    /// The state is in the key `event/NAME`. Only one message can wait for each event name. The
+    /// message gets the id `event/NAME`, and has at most 45 KiB.
     pub fn wait_for_event<T, C: Codec<T>>(
         self,
         name: &str,
@@ -160,16 +160,16 @@ impl Transaction {
         let key = format!("{EVENT_PREFIX}{name}");
         let mut message = message.into();
         if message.meta.key.is_empty() && message.meta.partition().is_none() {
-            // Pin the message to this partition, or its id would route it to another one.
+            // Pin the message to this partition. Otherwise it would be routed by its id, possibly
+            // to another partition.
             message
                 .meta
                 .set_partition(self.core.calls.bound_partition());
         }
-        // Remove any event header, which a message that was passed on may carry from an earlier
-        // wait.
+        // Remove any event header. A republished message may still carry one from an earlier wait.
         message.meta.headers.retain(|(name, _)| name != EVENT);
-        // A custom id could collide with another message, which would deduplicate this one or be
-        // cancelled in its place.
+        // Reject a custom id, because another message could have the same id. That message would
+        // deduplicate this one, or be cancelled in its place.
         let own_id = std::mem::replace(&mut message.meta.id, key.clone());
         let refuse = |what| {
             Err(Error::Config(format!(
@@ -197,7 +197,8 @@ impl Transaction {
     }
 
     /// Signals the event `name` with a JSON value of at most 4 KiB, from any partition. Only the
-    /// first signal counts. [`Transaction::commit_with_outcomes`] tells whether it came in time.
+    /// first signal counts. [`Transaction::commit_with_outcomes`] tells whether the signal arrived
+    /// before the wait timed out.
     pub fn signal(self, name: &str, value: &impl Serialize) -> Self {
         let event = json::encode(value).and_then(|event| match event.len() {
             ..=EVENT_BYTES_MAX => Ok(String::from_utf8_lossy(&event).into_owned()),

@@ -13,7 +13,7 @@ pub(crate) fn encode(value: &(impl Serialize + ?Sized)) -> Result<Bytes, String>
     Ok(json.into())
 }
 
-/// Visits a value without writing anything.
+/// A serializer that writes nothing, and only rejects NaN and infinity.
 struct Finite;
 
 macro_rules! accept {

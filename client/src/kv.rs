@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use crate::calls::Caller;
 use crate::error::Error;
 
-/// Maximum wait of one long poll, below the attempt timeout for a hung node. Longer waits poll
-/// again.
+/// Maximum wait of one long poll. It is below the attempt timeout, so that the node is not mistaken
+/// for a hung one. A longer wait takes several polls.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(700);
 /// How many MQTT sessions are deleted concurrently.
 const SESSIONS_AT_ONCE: usize = 32;
@@ -152,12 +152,12 @@ impl Kv {
     }
 
     /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys are
-    /// deleted in batches, and one that is written meanwhile may or may not be. Schedules and AMQP
+    /// deleted in batches, and a key that is written meanwhile may survive. Schedules and AMQP
     /// policies are kept, and so are MQTT's keys unless the prefix starts with `$mqtt/`.
     ///
     /// # Errors
-    /// Those of [`Kv::list`], and [`Error::Unknown`]. Some keys may be deleted then; repeat the
-    /// call.
+    /// Those of [`Kv::list`], and [`Error::Unknown`]. After an error, some keys may already be
+    /// deleted; repeat the call.
     pub async fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
         let mut deleted = 0;
         let mut after = String::new();
@@ -170,8 +170,8 @@ impl Kv {
                 (entries.into_iter()).partition(|entry| entry.key.starts_with(SESSION_PREFIX));
             let batches = plain.chunks(TRANSACTION_PARTS_MAX);
             try_join_all(batches.map(|batch| self.calls.write(self.delete_request(batch)))).await?;
-            // Delete each MQTT session alone and with a long timeout: ending one takes several
-            // commits, and a retry could end a new session with the same id.
+            // Delete each MQTT session in its own request, with a long timeout. Ending a session
+            // takes several commits, and a retry could end a new session with the same id.
             for some in sessions.chunks(SESSIONS_AT_ONCE) {
                 let each = some.chunks(1).map(|one| self.delete_request(one));
                 try_join_all(each.map(|it| self.calls.write_with_long_timeout(it))).await?;

@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_proto::v1;
 
-/// The header that holds an outgoing message's explicit partition, since [`Meta`] cannot gain a
-/// field. It is not sent.
+/// The header that holds an outgoing message's explicit partition until the message is encoded. It
+/// is never sent. A new field in [`Meta`] would break the public API.
 const PARTITION: &str = "quorate-partition";
 
 /// A message to publish. Limits: id and subject 256 bytes each, key 1 KiB, 64 headers totalling 64
@@ -174,7 +174,8 @@ impl<T> Message<T> {
     }
 }
 
-/// Zero means unset on the wire, so an explicit duration is at least 1 ms.
+/// Converts an optional duration to milliseconds. 0 means unset on the wire, so an explicit
+/// duration becomes at least 1 ms.
 fn millis(duration: Option<Duration>) -> u64 {
     duration.map_or(0, |duration| {
         u64::try_from(duration.as_millis())
@@ -212,7 +213,7 @@ impl From<Message<&str>> for Message<String> {
 
 /// Size of the shared buffers into which small messages are encoded back to back.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// A larger message gets its own allocation.
+/// The largest message that is encoded into a shared buffer. Larger ones get their own allocation.
 const SMALL_BYTES_MAX: usize = 4 * 1024;
 
 /// Encodes each message once, however often it is sent. Small messages share an allocation.
@@ -260,8 +261,8 @@ impl Encoder {
         message.ttl_ms = millis(meta.ttl);
         message.priority = meta.priority.into();
         let bytes = message.encoded_len();
-        // The first message gets its own allocation: a transaction's encoder has only one, so a
-        // shared buffer would be wasted.
+        // The first message gets its own allocation. A transaction's encoder encodes only one
+        // message, so a shared buffer would be wasted on it.
         let encoded = if std::mem::take(&mut self.is_new) || bytes > SMALL_BYTES_MAX {
             message.encode_to_vec().into()
         } else {
@@ -285,7 +286,8 @@ pub(crate) fn decode(encoded: Bytes) -> Result<(Meta, Bytes, String), prost::Dec
     v1::Message::decode(encoded).map(from_wire)
 }
 
-/// [`decode`] for a message that is still to be published, and so keeps its explicit partition.
+/// Like [`decode`], but keeps the explicit partition. Use it for a message that is still to be
+/// published.
 pub(crate) fn decode_outgoing(encoded: Bytes) -> Result<(Meta, Bytes, String), prost::DecodeError> {
     let message = v1::Message::decode(encoded)?;
     let partition = message.partition;

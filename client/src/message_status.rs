@@ -15,8 +15,9 @@ use crate::error::Error;
 use crate::kv::WAIT_MAX;
 use crate::partitioned::{partition_callers, retry_until_defined};
 
-/// The status of the latest message with a given id, in one subscription. A finished message has a
-/// status only for [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
+/// The status of the latest message with a given id, in one subscription. A finished message keeps
+/// its status only for the duration set by
+/// [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -51,7 +52,7 @@ pub struct MessageStatus {
     pub stack: String,
     /// The last progress that a handler reported; may be empty.
     pub progress: Bytes,
-    /// How it finished, in the state [`MessageState::Done`].
+    /// How the message finished. Set only in the state [`MessageState::Done`].
     pub outcome: Option<Finish>,
     /// When it finished.
     pub finished_at_ms: Option<u64>,

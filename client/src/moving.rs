@@ -23,8 +23,8 @@ const BATCH_BYTES: usize = 1024 * 1024;
 ///
 /// The message keeps its key, subject, headers and content type, and is due immediately. Its origin
 /// and failure reason are added in the same headers as for a [`Forward`](crate::Forward) rule, with
-/// `forwarded-on` set to `moved`. Messages that it blocked, including those parked with its key,
-/// are not moved and become deliverable.
+/// `forwarded-on` set to `moved`. Messages that waited behind it are not moved, and become
+/// deliverable. This includes those parked only because they share its key.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Selector};

@@ -25,7 +25,8 @@ pub struct Subscription {
     pub identifier: u32,
     /// Set by the leader if this subscription may deliver nothing on this connection.
     pub is_withheld: bool,
-    /// Whether retained messages have yet to be copied for this subscription, or are requested.
+    /// Whether the subscription still needs the retained messages copied to it. In a request, this
+    /// asks for them.
     pub needs_retained: bool,
 }
 
@@ -119,8 +120,8 @@ impl Session {
         &self.holder.client_id
     }
 
-    /// Takes the session from any other connection. An expiry of `u32::MAX` means forever.
-    /// `None` if a connection that began after `connected_at` has opened it.
+    /// Opens the session, taking it over from any other connection. An expiry of `u32::MAX` means
+    /// forever. Returns `None` if the session was opened by a connection newer than `connected_at`.
     pub async fn open(
         &self,
         connected_at: Instant,

@@ -91,7 +91,7 @@ pub struct NamespaceDetails {
     pub keys: KeyUsage,
     /// The shard that holds it.
     pub shard: u32,
-    /// False if that shard did not respond, so that the usage is unknown.
+    /// False if the namespace's shard did not respond. The usage is then unknown.
     pub available: bool,
     /// The shard of each partition, from partition 0. Empty if the server is older.
     pub partition_shards: Vec<u32>,
@@ -194,10 +194,10 @@ impl Namespaces {
         Ok(shard)
     }
 
-    /// Gives a namespace at least this many partitions, up to 1024. Partitions from number `shards`
-    /// on share the shards of earlier ones: 1 keeps all in the shard of partition 0, and 0 means
-    /// the maximum of 64. Each new shard takes about two seconds. Idempotent, and only for cluster
-    /// administrators.
+    /// Gives a namespace at least this many partitions, up to 1024. The partitions use at most
+    /// `shards` shards: later partitions share the shards of earlier ones. With 1, all stay in the
+    /// shard of partition 0. 0 means the maximum of 64. Each new shard takes about two seconds.
+    /// Idempotent, and only for cluster administrators.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -265,8 +265,8 @@ impl Namespaces {
             .collect())
     }
 
-    /// Returns the shards of a namespace's partitions that have no leader, as far as one node
-    /// knows. It is always empty in a cluster without data shards.
+    /// Returns the leaderless shards among those that store a namespace's partitions, as far as one
+    /// node knows. The list is always empty in a cluster without data shards.
     ///
     /// # Errors
     /// Same as [`Namespaces::locate`].
@@ -310,8 +310,9 @@ impl Namespaces {
         Ok(self.details(name).await?.keys)
     }
 
-    /// Sets the quotas on keys and on idempotency keys. `None` keeps one, and 0 restores its
-    /// default. [`Namespaces::update`] keeps both. Needs format version 6.
+    /// Sets the quotas on keys and on idempotency keys. `None` leaves a quota unchanged, and 0
+    /// restores its default. [`Namespaces::update`] does not change these quotas. Needs format
+    /// version 6.
     ///
     /// # Errors
     /// Same as [`Namespaces::update`].
@@ -357,8 +358,8 @@ impl Namespaces {
         self.occupy_as(name, "", "").await
     }
 
-    /// Counts a gateway's client as a connection, like [`Self::occupy`], and lists it with its
-    /// protocol and its own name.
+    /// Counts a gateway's client as a connection, like [`Self::occupy`]. Connection listings show
+    /// it with `protocol` and `connection_name`.
     #[doc(hidden)]
     pub async fn occupy_as(
         &self,

@@ -114,7 +114,7 @@ pub mod outbox {
     }
 }
 
-/// Makes a handler's database writes happen once.
+/// Deduplicates a handler's database writes, so that a redelivery does not repeat them.
 pub mod inbox {
     use super::{ClientError, Error, Transaction, Type};
 

@@ -29,20 +29,21 @@ pub const REPLY_TO: &str = "quorate-reply-to";
 /// Name of the header that carries the partition in which the requester waits. Absent means 0.
 pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 
-/// The header sent instead of `REPLY_PARTITION` if the requester knows of no partitions. It names
-/// the queue, and the requester waits in whichever partition stores the request.
+/// Name of the header sent instead of `REPLY_PARTITION` if the requester believes that the queue is
+/// not partitioned. Its value is the queue's name. The requester then waits in whichever partition
+/// stores the request.
 const REPLY_QUEUE: &str = "quorate-reply-queue";
 
 /// TTL of a reply: longer than any gap between the polls of a waiting requester.
 const REPLY_TTL: Duration = Duration::from_secs(60);
-/// How long a partition may take to answer before further ones are asked.
+/// How long to wait for a partition to answer a probe before probing further partitions.
 const PROBE_DELAY: Duration = Duration::from_millis(50);
 /// The minimum TTL of a request, because 0 would mean no expiry.
 const TTL_MIN: Duration = Duration::from_millis(1);
 /// Minimum publish timeout, even if the request has less time left.
 const PUBLISH_MIN: Duration = Duration::from_secs(1);
-/// Once this many bytes have been sent for one request, it is not retried on another partition
-/// after a full one rejects it.
+/// Limits the total bytes sent for one request. When a full partition rejects the request, another
+/// partition is tried only below this limit.
 const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
@@ -213,8 +214,8 @@ fn with_deadline(end: Instant, core: &Core) -> Core {
     limited
 }
 
-/// Removes and returns the first candidate partition that answers a read. A publish cannot serve as
-/// the probe, because an unanswered one may still be stored.
+/// Removes and returns the first candidate partition that answers a read. The probe is a read
+/// because an unanswered publish might still be stored.
 async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Result<u32, Error> {
     let probe = |(index, partition): (usize, u32)| {
         Box::pin(async move {
@@ -244,8 +245,8 @@ impl<T> Delivery<T> {
             .headers
             .iter()
             .rfind(|(name, _)| name == REPLY_TO)?;
-        // Accept only keys under `reply/`, so that a publisher cannot make a consumer write any
-        // other.
+        // Accept only keys under `reply/`. Otherwise a publisher could make the consumer write any
+        // KV key.
         std::str::from_utf8(&header.1)
             .ok()
             .filter(|key| key.starts_with(REPLY_PREFIX))
@@ -266,9 +267,9 @@ impl<T> Delivery<T> {
 impl Transaction {
     /// Acknowledges a request and replies with a JSON value of at most 64 KiB. The transaction
     /// fails if the lease is stale or a reply already exists. A message that expects no reply is
-    /// only acknowledged, and so is one that names a key outside `reply/`. It fails with
-    /// `CROSS_PARTITION` if the requester waits in another partition than the delivery's, as after
-    /// forwarding.
+    /// only acknowledged, and so is one that names a key outside `reply/`. The transaction fails
+    /// with `CROSS_PARTITION` if the requester and the delivery are in different partitions. That
+    /// can happen after a request was forwarded.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
         let mut acked = if self.acks(delivery) {
             self

@@ -203,9 +203,9 @@ impl Router {
         self.current_router().no_leader_error(started)
     }
 
-    /// Starts refreshing the member list. Call it only after a success, or a wrong password would
-    /// be retried forever. New routers copy the first router's addresses, so that one is refreshed
-    /// too.
+    /// Starts refreshing the member list. Call it only after a successful call; otherwise a wrong
+    /// password would be retried forever. The first router is refreshed too, because new routers
+    /// copy its addresses.
     fn refresh_members_periodically(&self) {
         self.shared.first.refresh_members_periodically();
         self.current_router().refresh_members_periodically();
@@ -244,8 +244,8 @@ impl Router {
         };
         let mut homes = self.shared.homes.lock();
         if homes.get(name).is_none_or(|(known, _)| *known != shard) {
-            // Assign partitions to routers by count instead of by partition number, since a shard
-            // may have only every 64th partition.
+            // Assign partitions to routers in the order they are found. Dividing by partition
+            // number would not fill the routers, since a shard may hold only every 64th partition.
             let neighbours = homes
                 .iter()
                 .filter(|(other, home)| home.0 == shard && other.contains('@'));

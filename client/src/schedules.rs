@@ -153,8 +153,8 @@ impl Schedules {
         self.calls.write(request).await.map(drop)
     }
 
-    /// Lists the schedules on whose queue the authenticated user has a permission, sorted by name.
-    /// A message is empty unless the user set it or may read the queue.
+    /// Lists the schedules, sorted by name. A schedule is listed only if the user has a permission
+    /// on its queue. Its message is returned empty unless the user set it or may read the queue.
     ///
     /// # Errors
     /// [`Error::NoLeader`].
@@ -166,8 +166,8 @@ impl Schedules {
             .collect()
     }
 
-    /// The listed schedules that cannot publish, by name, each with the cause: a missing queue, an
-    /// owner who lost the permission, or the refusal of the last attempt.
+    /// Returns the schedules that cannot publish, as a map from name to cause. The cause is a
+    /// missing queue, an owner who lost the permission, or the refusal of the last attempt.
     ///
     /// # Errors
     /// [`Error::NoLeader`].

@@ -55,7 +55,7 @@ impl Schema {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SchemaReference {
-    /// The name by which the referring schema knows it.
+    /// The name that the referring schema uses for the referenced one.
     pub name: String,
     /// Its subject.
     pub subject: String,

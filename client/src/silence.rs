@@ -8,8 +8,8 @@ use tokio::time::Instant;
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
 /// How often to ask the other nodes again about a silent leader, since an election takes some time.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// How often to ask the other nodes while the leader that they name does not respond at all, so
-/// that an election is imminent.
+/// How often to ask the other nodes for the leader while an election is imminent. That is the case
+/// when the leader that they name does not respond at all.
 pub(crate) const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Tracks how long the leader of one stream has been silent.

@@ -36,7 +36,8 @@ pub(crate) fn classify(status: &Status) -> Verdict {
     classify_refusal(refusal)
 }
 
-/// The error of a request that is committed, while its messages have not reached their partition.
+/// Returns the error if the status is `IN_TRANSIT`: the request is committed, but its messages are
+/// still being relayed to their partition.
 pub(crate) fn in_transit_error(status: &Status) -> Option<Error> {
     refusal_of(status)
         .filter(|refusal| refusal.reason == Reason::InTransit)
@@ -119,7 +120,8 @@ pub(crate) fn classify_refusal(refusal: Refusal) -> Verdict {
             applied: false,
             busy: false,
         },
-        // Retry at the same node after a pause: it may not have applied the change yet.
+        // Retry at the same node after a pause. The node may not have applied the change of users
+        // or permissions yet.
         Reason::AccessChanged => Verdict::Retry {
             answer: answer(),
             applied: false,
@@ -181,16 +183,16 @@ fn redirect_to(leader_addr: &str, leader_name: &str) -> Verdict {
     Verdict::Redirect { leader, answer }
 }
 
-/// Classifies a status without Quorate's details, which comes from the transport or from another
-/// kind of server.
+/// Classifies a status that has no Quorate error details. Such a status comes from the transport or
+/// from another kind of server.
 fn classify_transport_error(status: &Status) -> Verdict {
     if status.message().contains("grpc-status header missing") {
         let answer = format!(
             "does not answer in gRPC; is it the HTTP port? ({})",
             status.message()
         );
-        // Retry these codes, since a proxy in front of a node that is down also answers without
-        // gRPC.
+        // Retry these codes: a proxy also sends non-gRPC responses while the node behind it is
+        // down.
         if !matches!(
             status.code(),
             Code::Unavailable | Code::Unknown | Code::Internal

@@ -271,8 +271,9 @@ impl Subscriptions {
     }
 
     /// Requeues parked messages at their original positions and resets their attempt counts.
-    /// `per_second` limits the rate; 0 means no limit. Partitions share the rate, with at least one
-    /// message a second each. There, a selector with positions needs a bound client.
+    /// `per_second` limits the rate; 0 means no limit. On a partitioned queue the partitions share
+    /// the rate, and each gets at least one message per second. A selector with positions then
+    /// needs a client bound to one partition.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;

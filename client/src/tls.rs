@@ -39,8 +39,8 @@ impl Tls {
         self
     }
 
-    /// Sets the client certificate for mutual TLS. The key file must be readable only by its owner
-    /// and group.
+    /// Sets the client certificate for mutual TLS. Only the key file's owner and group may have
+    /// read access.
     pub fn identity(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some(Identity {
             cert: cert.into(),

@@ -102,7 +102,8 @@ pub struct User {
 }
 
 /// A secret bearer token for authentication. The client generates it, and the cluster stores only
-/// its hash. Save the token before registering it, so that it survives a lost response.
+/// its hash. Save the token before registering it: the registration may succeed even if its
+/// response is lost.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};

@@ -156,8 +156,8 @@ pub enum DiskState {
     Ok,
     /// Free space is close to the reserve; the node hands over leadership.
     Low,
-    /// Free space is below the reserve; the node does not count toward the majority that must have
-    /// free space.
+    /// Free space is below the reserve. A majority of replicas must have free space, and this
+    /// replica does not count toward it.
     Short,
     /// Writes are blocked until disk space is available.
     Waiting,
@@ -225,9 +225,9 @@ pub struct ReplicaStatus {
     /// Whether the member is drained and avoids leadership; see
     /// [`Cluster::drain`](crate::Cluster::drain).
     pub drained: bool,
-    /// Lower bound on how far the node's wall clock is ahead of the cluster clock, in milliseconds;
-    /// 0 if the skew is less than the request's round trip. A node that has just started and does
-    /// not know the cluster time yet compares with its own clock.
+    /// Lower bound on how far the node's wall clock is ahead of the cluster clock, in milliseconds.
+    /// It is 0 if the skew is less than the request's round trip. A node that has just started and
+    /// does not know the cluster time yet compares with its own clock.
     pub clock_ahead_ms: i64,
     /// Number of disaster recoveries and restores known to this replica. Each may have lost
     /// acknowledged data. See [`Cluster::recover`](crate::Cluster::recover).

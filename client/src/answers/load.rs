@@ -5,7 +5,7 @@ use quorate_proto::v1;
 use super::PlannedMove;
 
 /// The traffic and size of nodes, shards and namespaces. Traffic is a moving average in bytes per
-/// second: the size of the commands, plus 64 for each row that they may touch.
+/// second. Each command counts as its size, plus 64 bytes for each row that it may touch.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -25,7 +25,7 @@ pub struct ClusterLoad {
     pub shards: Vec<ShardLoad>,
     /// The 64 busiest namespaces and partitions, then the 64 largest others.
     pub namespaces: Vec<NamespaceLoad>,
-    /// The moves that follow if the load stays as it is.
+    /// The moves that balancing will make if the load stays the same.
     pub moves: Vec<PlannedMove>,
     /// Shard splits that would even out the load. They never start automatically.
     pub splits: Vec<ProposedSplit>,
@@ -79,9 +79,9 @@ pub struct NamespaceLoad {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProposedSplit {
-    /// The shard that has the namespaces.
+    /// The shard that currently stores the namespaces.
     pub source: u32,
-    /// The argument for [`Cluster::split_shard`](crate::Cluster::split_shard).
+    /// The namespaces to move. Pass them to [`Cluster::split_shard`](crate::Cluster::split_shard).
     pub namespaces: Vec<String>,
     /// Combined traffic of the namespaces that would move.
     pub traffic: u64,

@@ -60,9 +60,9 @@ pub struct QueueDetails {
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct StatDetails {
-    /// Its counters.
+    /// The subscription's counters.
     pub stat: QueueStat,
-    /// Messages that are committed, but have not reached their partition.
+    /// Messages that are committed, but are still being relayed to their target partition.
     pub in_transit: u64,
     /// [`QueueStat::bytes`] after compression. An estimate if messages finish out of order.
     pub stored_bytes: u64,
@@ -244,9 +244,9 @@ impl CreatedQueue {
 }
 
 impl QueueStat {
-    /// Adds the statistics of another partition. A consumer has a session in each, so `consumers`
-    /// is the larger number, like `oldest_age`. The positions and `applied_index` belong to one
-    /// partition, and become 0.
+    /// Adds the statistics of another partition. `oldest_age` takes the larger value. So does
+    /// `consumers`, because each consumer has a session in every partition. The positions and
+    /// `applied_index` only make sense within one partition, so they become 0.
     #[must_use]
     pub fn plus(self, other: QueueStat) -> QueueStat {
         Self {

@@ -24,7 +24,7 @@ pub struct Layout {
     pub paused: bool,
     /// The target number of voters in shard 0, if one is set.
     pub voters: Option<u32>,
-    /// Planned moves, in the order they would run after those in progress.
+    /// Planned moves, in the order they would run once the current moves have finished.
     pub planned: Vec<PlannedMove>,
     /// The latest split, if there was one.
     pub split: Option<SplitInfo>,
@@ -38,7 +38,8 @@ pub struct SplitInfo {
     pub source: u32,
     /// The new shard.
     pub target: u32,
-    /// The moving namespaces and partitions in which the user has a permission.
+    /// The namespaces and partitions being moved. Lists only those in which the user has a
+    /// permission.
     pub namespaces: Vec<String>,
     /// The progress of the split.
     pub state: SplitState,
@@ -123,11 +124,12 @@ pub struct ShardInfo {
     pub nodes: Vec<String>,
     /// The leader, if a reachable node leads the shard.
     pub leader: Option<String>,
-    /// Its namespaces in which the user has a permission. Empty for shard 0.
+    /// The shard's namespaces. Lists only those in which the user has a permission. Empty for shard
+    /// 0.
     pub namespaces: Vec<String>,
     /// The node that loses its replica in the move under way.
     pub from: Option<String>,
-    /// The node that gains a replica in that move.
+    /// The node that gains a replica in the move under way.
     pub to: Option<String>,
     /// Log entries that the new replica still lacks.
     pub lag_entries: u64,
@@ -139,7 +141,7 @@ pub struct ShardInfo {
     pub blocked: Option<String>,
     /// The reachable nodes that have a replica, including one that was replaced.
     pub replicas: Vec<String>,
-    /// Whether balancing leaves its replicas alone, because one was moved by hand.
+    /// Whether the shard is excluded from replica balancing. Moving a replica by hand sets this.
     pub pinned: bool,
     /// The node that is to lead it, if one was chosen by hand.
     pub pinned_leader: Option<String>,

@@ -129,10 +129,11 @@ pub enum Obstacle {
         /// Time at which it was paused.
         since_ms: u64,
     },
-    /// The queue was partitioned while in use, and the new partitions deliver nothing until its
-    /// older messages are finished.
+    /// The queue was partitioned while in use. The new partitions deliver nothing until the
+    /// messages from before the partitioning are finished.
     Partitioning {
-        /// Position of the first older message in partition 0; 0 if another partition was asked.
+        /// Position of the first message from before the partitioning. Only partition 0 knows it;
+        /// other partitions report 0.
         position: u64,
     },
     /// No consumer is attached.
@@ -250,7 +251,7 @@ pub enum Obstacle {
     RateLimit {
         /// The header that names tenants; empty if the limit is for the whole subscription.
         header: String,
-        /// The value of that header.
+        /// The tenant: the value of the header named in `header`.
         tenant: Bytes,
         /// When the next delivery is allowed, in Unix milliseconds (cluster clock).
         until_ms: u64,
@@ -261,7 +262,7 @@ pub enum Obstacle {
     ConcurrencyLimit {
         /// The header that names tenants; empty if the limit is for the whole subscription.
         header: String,
-        /// The value of that header.
+        /// The tenant: the value of the header named in `header`.
         tenant: Bytes,
         /// The limit.
         limit: u32,
@@ -270,7 +271,7 @@ pub enum Obstacle {
     },
     /// A fan-in that publishes to this queue is still waiting for some of its children (subtasks).
     FanIn {
-        /// Its name.
+        /// The fan-in's name.
         name: String,
         /// The number of children that are done.
         done: u32,
@@ -281,15 +282,15 @@ pub enum Obstacle {
         /// When the fan-in times out, in Unix milliseconds. 0 means never.
         until_ms: u64,
     },
-    /// Fan-in or event operations were committed while partition 0 could not check them, and were
-    /// later rejected because they conflict with the stored state of their fan-in or event.
+    /// Operations on a fan-in or event were rejected after their commit. Partition 0 could not
+    /// check them at commit time, and later found that they conflict with the stored state.
     StepRejected {
         /// The KV key of the fan-in or event whose operation was rejected last.
         name: String,
-        /// Why that step was rejected.
+        /// Why the last operation was rejected.
         reason: String,
-        /// How many steps for this queue were rejected. Only the namespace's last 16 rejections are
-        /// kept, and a rejected signal counts for every queue.
+        /// How many fan-in or event operations for this queue were rejected. Only the namespace's
+        /// last 16 rejections are kept, and a rejected signal counts for every queue.
         steps: u64,
     },
 }
@@ -324,7 +325,7 @@ impl CreatedSubscription {
     }
 }
 
-/// Missing settings mean that every setting is unset.
+/// Converts subscription settings from protobuf. `None` leaves every setting unset.
 fn settings_from_wire(settings: Option<v1::SubscriptionSettings>) -> SubscriptionSettings {
     settings.map_or_else(
         SubscriptionSettings::default,
@@ -356,7 +357,7 @@ impl ConsumerStat {
 }
 
 impl Obstacle {
-    /// Combines the lists of a queue's partitions.
+    /// Merges the obstacles that each partition of a queue reported into one list.
     pub(crate) fn of_partitions(mut lists: Vec<Vec<v1::Obstacle>>) -> Vec<Self> {
         use v1::ObstacleKind as Kind;
         if lists.len() == 1 {

@@ -44,7 +44,8 @@ pub(super) enum Command {
     Settle(Item),
     Credit(u32),
     Discards(bool),
-    /// Makes the session passive. The sender is dropped once that has taken effect.
+    /// Makes the session passive, with no credit. The actor drops the sender to signal that the
+    /// change has taken effect.
     Retire(oneshot::Sender<()>),
     /// Answered once all earlier settles have completed.
     Settled(oneshot::Sender<()>),
@@ -204,7 +205,7 @@ impl Actor {
                 }
                 permit = stream.requests.reserve(), if send => {
                     let Ok(permit) = permit else {
-                        // The request half is closed; the response half has the reason.
+                        // The request stream is closed. Read the reason from the response stream.
                         let last = tokio::time::timeout(SILENCE, stream.responses.message()).await;
                         return self.on_stream_end(&stream, &last.unwrap_or(Ok(None)));
                     };
@@ -298,8 +299,8 @@ impl Actor {
         };
         self.backoff.reset();
         match message {
-            // Ignore deliveries while detaching: nobody can take them, and ending the session
-            // releases them.
+            // Ignore deliveries while detaching. The application cannot take them, and the server
+            // releases them when the session ends.
             Some(Response::Deliveries(_))
                 if self.todo.detaching.is_some() && self.todo.settles.is_empty() => {}
             Some(Response::Deliveries(deliveries)) => self.shared.push(deliveries),
@@ -349,8 +350,9 @@ impl Actor {
                 Verdict::Final(error) => match error.reason() {
                     Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.on_detached(),
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
-                    // The session name is random, so only a late attempt of our own can have fenced
-                    // it. An ended session restarts under the same name, without its leases.
+                    // The session name is random, so the session can only have been fenced by a
+                    // delayed attach from this client. An ended session restarts under the same
+                    // name, without its leases.
                     Some(
                         Reason::UnknownConsumer
                         | Reason::ConsumerFenced
@@ -494,8 +496,8 @@ impl PendingRequests {
         self.detaching.is_some() && !self.detach_sent && self.settles.is_empty()
     }
 
-    /// Whether the application awaits a response, which may be queued behind deliveries that it
-    /// never takes.
+    /// Whether the application is waiting for a response. That response may be queued behind
+    /// deliveries that the application never takes.
     fn is_awaited(&self) -> bool {
         !self.waiters.is_empty() || self.detaching.is_some()
     }

@@ -53,14 +53,15 @@ pub(super) enum LeaseState {
 struct Overdue {
     position: u64,
     key: Bytes,
-    /// By this time the server has expired the lease, unless a transaction settled it without the
-    /// consumer's knowledge.
+    /// The latest time at which the server expires the lease. No expiry happens if a transaction
+    /// settled the lease without the consumer's knowledge.
     late: Instant,
 }
 
-/// A message that was retried, released or parked, which revokes the leases ordered behind it. A
-/// successful settle response lists those. If the lease had already expired, a separate revocation
-/// does, which may arrive after the response and behind stale deliveries.
+/// A message that was retried, released or parked. The server then revokes the leases ordered
+/// behind it, and lists them in the settle response. If the message's lease had already expired,
+/// they are listed in a separate revocation instead. That revocation may arrive after the response,
+/// and after stale deliveries.
 #[derive(Debug)]
 pub(super) struct Returned {
     pub(super) position: u64,
@@ -99,8 +100,9 @@ pub(super) struct State {
     pub(super) order: v1::Order,
     /// Messages are acknowledged before delivery, so the buffer survives the loss of a stream.
     pub(super) auto_ack: bool,
-    /// In `total` and `key` order: returned messages by token, until the leases revoked with them
-    /// are known. Later messages in the same order are withheld meanwhile.
+    /// Retried, released or parked messages, by token, in `total` and `key` order. Each stays here
+    /// until the server reports the leases revoked with it. Later messages in the same order are
+    /// withheld meanwhile.
     pub(super) returned: BTreeMap<u64, Returned>,
     /// Held leases that have expired, by token. Later messages in the same order are withheld,
     /// because their leases are about to be revoked.
@@ -120,14 +122,15 @@ pub(super) struct State {
     pub(super) lost_count: u64,
     pub(super) failures: Vec<FailedSettle>,
     pub(super) settled_count: u64,
-    /// Reported to the application once.
+    /// The session's latest error. It is reported to the application once.
     pub(super) error: Option<Error>,
     pub(super) ended: bool,
     pub(super) connected: bool,
-    /// Whether the queue was just partitioned, and its new partitions wait for the older messages
-    /// in this one. False while that is unknown.
+    /// Whether this partition blocks the others. After a queue is partitioned, the new partitions
+    /// wait until the older messages here are finished. False if not known.
     pub(super) holds_others: bool,
-    /// Number of held leases that are stalled, because their transactions wait for this partition.
+    /// Number of stalled leases. A lease is stalled while its transaction waits for this partition
+    /// to commit.
     pub(super) stalled: usize,
     /// Maximum leases that the application may hold while any is stalled.
     pub(super) held_max: usize,
@@ -217,8 +220,9 @@ impl State {
                     || self.busy.contains(&waiting.key))
     }
 
-    /// Drops a message that another consumer may have by now. In an ordered subscription it also
-    /// drops the messages behind it, which the server revokes with it.
+    /// Drops a prefetched message whose lease has expired, since another consumer may have it by
+    /// now. In an ordered subscription the server also revokes the messages behind it, so those are
+    /// dropped too.
     fn drop_expired(&mut self, waiting: Prefetched) {
         let v1::Delivery {
             position, token, ..
@@ -255,8 +259,8 @@ impl State {
         self.stalled > 0 && self.leases_in_use(now).max(self.stalled) >= self.held_max
     }
 
-    /// The session's load, for dividing credit among partitions. Stalled leases do not count, which
-    /// leaves their credit to the other partitions.
+    /// The session's load, for dividing credit among partitions. Leases that wait for a slow commit
+    /// do not count, so the other partitions can use their credit.
     pub(super) fn load(&self, now: Instant) -> Load {
         let held = self.leases_in_use(now).saturating_sub(self.stalled);
         // Do not report buffered messages that cannot be released to free credit, such as
@@ -321,8 +325,8 @@ impl State {
         self.next_expiry = Some(self.next_expiry.map_or(at, |before| before.min(at)));
     }
 
-    /// Whether buffered messages wait only for the server to confirm an expiry. If so, a timeout
-    /// alone may unblock them.
+    /// Whether prefetched messages are blocked only until the server confirms a lease expiry. If
+    /// the confirmation never comes, a timeout unblocks them.
     pub(super) fn is_overdue(&self) -> bool {
         let awaits_revocation = self
             .returned

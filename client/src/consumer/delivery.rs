@@ -47,8 +47,8 @@ pub struct Delivery<T> {
     pub attempt: u32,
     /// The message was leased before, whether or not that counted as an attempt.
     pub redelivered: bool,
-    /// Like `redelivered`, but false if a workflow worker ended the previous lease by writing a
-    /// journal record.
+    /// Whether the previous lease was interrupted. Same as `redelivered`, except that it is false
+    /// if a workflow worker ended that lease by writing a journal record.
     pub(crate) was_interrupted: bool,
     /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
@@ -112,14 +112,14 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// The partition that its position and token belong to. `None` if the queue is not partitioned
-    /// and the client is not bound.
+    /// The partition that the message's position and lease token belong to. `None` if the queue is
+    /// not partitioned and the client is not bound to a partition.
     pub fn partition(&self) -> Option<u32> {
         self.lease.partition
     }
 
-    /// Text that is the same in every delivery of this message to this subscription, and differs
-    /// from that of any other. Unlike the message's id, it always exists and is never reused.
+    /// Returns a key that identifies this message in this subscription, and is the same in every
+    /// redelivery. Unlike the message's id, the key always exists and is never reused.
     pub fn idempotency_key(&self) -> String {
         let namespace = Some(&*self.place().namespace).filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or("default");
@@ -127,8 +127,8 @@ impl<T> Delivery<T> {
         // Identify a workflow step by its id, since it may be published again at another position.
         if self.step_subscription().is_some() {
             let step = String::from_utf8_lossy(self.step_id());
-            // Use the bare step id, as a local step does, so that moving a step to a queue keeps
-            // its idempotency key.
+            // Use the bare step id, like a step that runs in the workflow's own worker. A step then
+            // keeps its idempotency key when it is moved to a queue.
             return match self.is_step() {
                 true => step.into(),
                 false => format!("{place}/{step}"),
@@ -153,7 +153,8 @@ impl<T> Delivery<T> {
         let target = self.meta.header(TARGET_HEADER)?;
         let prefix = format!("{}/{}/", self.queue(), self.meta.id);
         let serving = target.strip_prefix(prefix.as_bytes());
-        // The server removes headers that name a step's id from messages that are not steps.
+        // A step id in a header can be trusted: the server strips such headers from messages that
+        // are not workflow steps.
         serving.filter(|_| is_step_id(self.step_id()))
     }
 

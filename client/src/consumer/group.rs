@@ -27,7 +27,7 @@ use crate::router::Failed;
 
 /// How long an attach waits for the partitions other than the first. Slower ones join later.
 const ATTACH_OTHERS: Duration = Duration::from_secs(2);
-/// How often to check whether those partitions have attached.
+/// How often to check whether the partitions other than the first have attached.
 const ATTACH_POLL: Duration = Duration::from_millis(5);
 
 /// A delivery and its session.
@@ -269,8 +269,8 @@ impl Group {
         state.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Redistributes credit among the partitions when there is too little for all. Returns whether
-    /// to call it again soon even if no load changes.
+    /// Redistributes credit among the partitions when there is too little for all. Returns true if
+    /// the caller should repeat the call soon, even without a change in load.
     pub(super) fn balance(&self) -> bool {
         let state = &mut *self.state.lock();
         let only_first = state.sessions[0].common.shared.holds_others();
@@ -374,8 +374,9 @@ impl Group {
             .for_each(|session| session.send(Command::Discards(discards)));
     }
 
-    /// Sends a command to every session. Returns reply channels only for those that were ever
-    /// attached: the others hold nothing and may be down for a long time.
+    /// Sends a command to every session. Returns reply channels only for sessions that were ever
+    /// attached. The other sessions hold no leases, and their partitions may be down for a long
+    /// time.
     pub(super) fn broadcast<A>(
         &self,
         command: impl Fn(oneshot::Sender<A>) -> Command,
@@ -412,7 +413,8 @@ impl Group {
             let mut state = self.state.lock();
             state.is_closing = true;
             let deadline = state.settings.calls.deadline();
-            // A session that was never attached holds nothing, and may be down for long.
+            // Do not wait for a session that was never attached. It holds no leases, and its
+            // partition may be down for a long time.
             let asked = state
                 .sessions
                 .iter()
@@ -454,8 +456,8 @@ impl State {
                     self.on_delivery_taken(index);
                     return Poll::Ready(Some(Ok(taken)));
                 }
-                // The session's task has logged the error. It is not reported while another
-                // partition is connected.
+                // Do not report the error while another partition is connected. The session's task
+                // has already logged it.
                 Poll::Ready(Some(Err(error))) if error.is_no_leader() || error.is_out_of_time() => {
                     if self.is_connected() {
                         continue;
@@ -482,15 +484,15 @@ impl State {
 
     fn on_delivery_taken(&mut self, index: usize) {
         self.next = index + 1;
-        // Withdraw the partition's credit before the application can settle the message, or it
-        // would deliver again ahead of the partitions that are waiting for credit.
+        // Withdraw the partition's credit before the application can settle the message. Otherwise
+        // this partition would deliver again, ahead of those waiting for credit.
         if self.turns.is_scarce() && self.turns.on_message_taken(index) {
             self.sessions[index].set_credit(0);
         }
     }
 
-    /// Whether the application holds as many messages as its credit allows. Needed only if the
-    /// partitions' credits add up to more; otherwise the server enforces the limit.
+    /// Whether the application holds as many messages as its credit allows. The server enforces
+    /// that limit, except when the partitions' credits add up to more than the consumer's.
     fn is_full(&self) -> bool {
         self.turns.is_scarce() && total_held(&self.loads()) >= self.turns.limit()
     }
@@ -549,7 +551,8 @@ impl Session {
         }
     }
 
-    /// If the session has ended, the command's reply channel is dropped, which tells the caller.
+    /// Sends a command to the session's task. If the task has ended, the caller finds out because
+    /// the command's reply channel is dropped.
     fn send(&self, command: Command) {
         let _ = self.common.commands.send(command);
     }

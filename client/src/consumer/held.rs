@@ -17,7 +17,8 @@ use super::settle::Item;
 use super::shared::{Place, SessionBuffer};
 use crate::error::Error;
 
-/// An extension that found no leader is retried after the remaining lease time divided by this.
+/// If a lease extension finds no leader, it is retried after
+/// `remaining lease time / RETRY_DIVISOR`.
 const RETRY_DIVISOR: u32 = 8;
 /// Minimum retry delay, which prevents a busy loop just before the lease expires.
 const RETRY_MIN: Duration = Duration::from_millis(5);
@@ -120,9 +121,10 @@ pub(super) struct Held {
     /// The partition at the time the message was taken.
     pub(super) partition: Option<u32>,
     common: Arc<SessionHandle>,
-    /// Set if a settle is in flight, whose response ends the hold, or there is nothing to settle.
+    /// Set while a settle is in flight, or if the message needs no settle. Dropping the handle then
+    /// leaves the lease alone.
     settling: AtomicBool,
-    /// Dropping it unsettled is intentional.
+    /// Set if the delivery may be dropped unsettled without a warning.
     may_drop_unsettled: AtomicBool,
 }
 
@@ -222,8 +224,8 @@ impl Held {
         answer
     }
 
-    /// Withholds the messages ordered behind a returned message at once, without waiting for the
-    /// server's response.
+    /// If `outcome` retries, releases or parks this message, withholds the messages ordered behind
+    /// it. This takes effect at once, without waiting for the server's response.
     fn block_later_messages(&self, outcome: v1::Outcome) {
         // Parking counts too, because it may park the whole key or block the messages behind it.
         if matches!(
@@ -280,8 +282,7 @@ impl Held {
     }
 
     /// Resolves when the lease expires by the local clock; never if it was settled or released.
-    /// Every poll reads the clock, because after a pause the timer fires only once the runtime gets
-    /// to it.
+    /// Every poll reads the clock, because the timer may fire late after the process was suspended.
     pub(super) async fn wait_until_expired(&self) {
         let shared = &self.common.shared;
         let sleep = tokio::time::sleep_until(Instant::now());
@@ -360,8 +361,8 @@ impl Drop for Held {
             return;
         }
         if std::thread::panicking() && !*self.may_drop_unsettled.get_mut() {
-            // Count a failed attempt, or a message that makes its consumer panic would never reach
-            // its retry limit.
+            // Count a failed attempt. Otherwise a message that makes its consumer panic would never
+            // reach its retry limit.
             return self.settle_later(Outcome::retry().because("the consumer panicked").into());
         }
         self.common.shared.forget(self.token);

@@ -18,7 +18,8 @@ impl Lane {
     }
 }
 
-/// Marks leases as stalled, because their transaction waits for their partition, until dropped.
+/// A guard that marks leases as stalled until it is dropped. A lease is stalled while its
+/// transaction waits for a slow commit in its partition.
 pub(crate) struct Stalled(Arc<SessionBuffer>, usize);
 
 impl Drop for Stalled {

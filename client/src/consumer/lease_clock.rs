@@ -20,13 +20,14 @@ use tokio::time::Instant;
 pub(super) struct LeaseDeadline {
     /// The server does not expire the lease before this time.
     pub(super) early: Instant,
-    /// By this time it has expired, unless it was extended or settled.
+    /// By this time the server has expired the lease, unless it was extended or settled.
     pub(super) late: Instant,
 }
 
 impl LeaseDeadline {
-    /// A lease that ends `length` after the server applies a request sent at `asked`. The apply
-    /// time is unknown, so `late` is accurate only if the response is fast.
+    /// Estimates the deadline of a lease extension that was sent at `asked`. The lease ends
+    /// `length` after the server applies the request. That moment is unknown, so `late` is accurate
+    /// only if the response is fast.
     pub(super) fn extended(asked: Instant, length: Duration) -> Self {
         Self {
             early: asked + min_local_duration(length),
@@ -68,9 +69,9 @@ impl LeaseClock {
         }
     }
 
-    /// The deadline of a lease that had `left_ms` left at `now_ms`, according to a frame received
-    /// at `read`. It never lasts longer than the frame says, even if the server time has jumped
-    /// forward.
+    /// Estimates a lease's deadline from a frame received at `read`. The frame says that `left_ms`
+    /// remained at server time `now_ms`. The estimate never exceeds what the frame says, even if
+    /// the server time has jumped forward.
     pub(super) fn deadline_from_frame(
         &self,
         now_ms: u64,
@@ -85,8 +86,8 @@ impl LeaseClock {
         }
     }
 
-    /// Whether to keep this clock sample in favour of a later one whose response was slow. False if
-    /// the later sample shows that the server time has jumped forward.
+    /// Whether to keep this clock sample instead of `later`. True if a slow response made `later`
+    /// less precise. False if `later` shows that the server time has jumped forward.
     pub(super) fn is_more_precise_than(&self, later: &Self) -> bool {
         let reached = self.estimate_deadline(later.now_ms).early;
         later.asked < reached && reached <= later.received_at

@@ -17,7 +17,8 @@ const RETRY: Duration = Duration::from_millis(100);
 /// [`ConsumerBuilder::buffer_limit`](super::ConsumerBuilder::buffer_limit).
 pub trait BufferLimit: Send + Sync {
     /// Whether the consumer may read more from the server. `is_awaited` means that the application
-    /// takes no messages until it gets a response, which may be queued behind more messages.
+    /// takes no messages until it gets a response. That response may be queued behind unread
+    /// messages.
     fn has_room(&self, is_awaited: bool) -> bool;
 
     /// Charges received bytes to the limit. The returned guard is dropped once all of those bytes

@@ -143,8 +143,8 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it the subscription's only consumer. A conflict fails the later attach with reason
-    /// `IN_USE`.
+    /// Makes this the subscription's only consumer. If two consumers conflict, the one that
+    /// attaches later fails with reason `IN_USE`.
     pub fn exclusive(mut self) -> Self {
         self.role = v1::ConsumerRole::Exclusive;
         self
@@ -267,11 +267,12 @@ impl<T, C> ConsumerBuilder<T, C> {
 /// A message with an expired lease is never delivered, even after a process pause or network stall.
 /// Prefetched messages that are not taken in time are requeued ([`Consumer::lost_count`]).
 ///
-/// On a partitioned queue it has a session in each partition, also in those that are added later,
-/// and divides its credit among them. Each gets at least 1. If the total exceeds the credit, the
-/// application still holds no more than the credit, and the surplus is released without counting an
-/// attempt. A partition that is unavailable does not stop the others, and delays a detach by
-/// seconds unless it has unsettled messages. Attaching needs partition 0.
+/// On a partitioned queue the consumer has a session in each partition, including partitions added
+/// later. It divides its credit among them, and each gets at least 1. Even if those shares add up
+/// to more than the credit, the application holds no more than the credit. Surplus messages are
+/// released without counting an attempt. An unavailable partition does not stop the others. It
+/// delays a detach by only a few seconds, unless it has unsettled messages. Attaching needs
+/// partition 0.
 ///
 /// Dropping the consumer stops it immediately, and the server releases its leases after the session
 /// timeout. [`Consumer::detach`] shuts down gracefully and releases them at once.
@@ -402,8 +403,8 @@ impl<T, C> Consumer<T, C> {
         self.group.lease
     }
 
-    /// Number of partitions that it consumes from; 0 if the queue has none or the client is bound
-    /// to one.
+    /// Number of partitions that the consumer reads; 0 if the queue is not partitioned or the
+    /// client is bound to one partition.
     pub fn partitions(&self) -> u32 {
         self.group.partitions()
     }
@@ -468,8 +469,8 @@ impl<T, C> Consumer<T, C> {
     }
 
     /// Sets the credit to 0 and makes the consumer [passive](ConsumerBuilder::passive). It keeps
-    /// its leases. Returns when that is in force, the session has ended, or the client's timeout
-    /// has passed.
+    /// its leases. Returns when the change has taken effect, the session has ended, or the client's
+    /// timeout has passed.
     pub async fn retire(&self) {
         self.group.retire().await;
     }

@@ -3,8 +3,8 @@
 use super::undecodable::Undecodable;
 use crate::error::Error;
 
-/// An error returned instead of a delivery. Converting it to an [`Error`], as `?` does, drops an
-/// undecodable message, which is then redelivered when its lease expires.
+/// An error returned instead of a delivery. Converting it to an [`Error`], as `?` does, drops any
+/// undecodable message in it. That message is redelivered when its lease expires.
 ///
 /// ```no_run
 /// # use quorate_client::{Consumer, Error, Json, ReceiveError};
@@ -30,8 +30,7 @@ pub enum ReceiveError {
 }
 
 impl ReceiveError {
-    /// Whether the session failed with an error that a later retry may not meet, as
-    /// [`Error::retryable`] decides.
+    /// Whether this is a session error that a later retry may resolve; see [`Error::retryable`].
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Session(error) if error.retryable())
     }

@@ -19,8 +19,8 @@ impl Resent {
         self.highest_token = self.highest_token.max(token);
     }
 
-    /// Forgets the committed leases: the next attach follows those commits, so it redelivers none
-    /// of them.
+    /// Forgets the committed leases. The next attach happens after their commits, so the server
+    /// will not redeliver them.
     pub(super) fn on_stream_lost(&mut self) {
         self.inherited = self.highest_token;
         self.committed.clear();

@@ -25,12 +25,12 @@ pub(super) struct Item {
     pub(super) delay_ms: u64,
     pub(super) reason: String,
     pub(super) deadline: Instant,
-    /// It was sent but never answered, so it may have been applied.
+    /// The settle was sent but never answered, so it may have been applied.
     pub(super) uncertain: bool,
     /// The caller's reply channel; `None` for a background settle.
     pub(super) reply: Option<oneshot::Sender<Result<(), Error>>>,
     /// The client released the message on its own, so a failure is not reported. The release is not
-    /// resent on a new stream, which redelivers the message if it is still leased.
+    /// resent on a new stream. If the message is still leased, the server redelivers it there.
     pub(super) quiet: bool,
     /// When the settle was requested.
     asked: Instant,
@@ -168,8 +168,8 @@ impl Settles {
         let take = self.waiting.len().min(limit);
         let mut items: Vec<Item> = self.waiting.drain(..take).collect();
         let first = items.first()?;
-        // Sorting lets out-of-order acks merge into ranges. Mixed outcomes keep their order,
-        // because a retry before an ack may differ from one after it.
+        // Sorting lets out-of-order acks merge into ranges. Mixed outcomes are not sorted, because
+        // swapping a retry and an ack may change the result.
         if first.outcome == v1::Outcome::Ack
             && items.iter().all(|item| item.outcome == v1::Outcome::Ack)
         {

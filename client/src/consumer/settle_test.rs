@@ -203,7 +203,8 @@ fn pending_settlements_time_out() {
     assert!(settles.is_empty());
 }
 
-/// The release reports no failure, and is not resent on a new stream, which redelivers the message.
+/// A rejected release reports no failure. It is not resent after a reconnect, because the server
+/// then redelivers the message.
 #[test]
 fn releasing_a_dropped_delivery_is_best_effort() {
     let shared = SessionBuffer::default();

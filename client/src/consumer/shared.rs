@@ -35,7 +35,8 @@ pub(crate) struct Place {
     pub(crate) namespace: String,
     pub(crate) queue: String,
     pub(crate) subscription: String,
-    /// Set later if an unpartitioned queue gets partitions.
+    /// The session's partition. If the queue is not partitioned, this stays unset until the queue
+    /// gets partitions.
     pub(crate) partition: OnceLock<u32>,
 }
 
@@ -339,9 +340,10 @@ impl SessionBuffer {
 
     /// Drops revoked messages from the buffer, and marks held ones as lost.
     ///
-    /// In `total` order the later ones go too: the server reports a revoked tail one run at a time,
-    /// and none may be delivered in between. The caller must release those, because they are still
-    /// leased if the revoked message was discarded, or if an older node reports a removal.
+    /// In `total` order, later messages are dropped too. The server revokes them one range at a
+    /// time, and none may be delivered in between. The caller must release the later messages. They
+    /// are still leased if the revoked message was discarded, or if an older node reports a
+    /// removal.
     pub(super) fn revoke(&self, revoked: &v1::Revoked) -> Dropped {
         let tokens = revoked_tokens(revoked);
         let mut state = self.state.lock();
@@ -411,8 +413,9 @@ impl SessionBuffer {
         }
     }
 
-    /// Records that a dropped message had expired on the server too. The leases behind it were
-    /// revoked with it, and their deliveries may still arrive before the revocation.
+    /// Records that the server rejected the release of a dropped message, because the lease had
+    /// expired there too. The server has also revoked the leases ordered behind it. Their
+    /// deliveries may still arrive before the revocation does.
     pub(super) fn on_release_rejected(&self, token: u64) {
         let mut state = self.state.lock();
         match state.returned.get_mut(&token) {
@@ -426,8 +429,8 @@ impl SessionBuffer {
         }
     }
 
-    /// Starts on a new stream, requested at `asked`. Prefetched messages are redelivered if they
-    /// are still leased.
+    /// Resets the buffer for a new stream, whose attach request was sent at `asked`. The server
+    /// redelivers prefetched messages that are still leased.
     pub(super) fn on_attached(&self, attached: &v1::Attached, asked: Instant) {
         let mut state = self.state.lock();
         state.forget_overdue();
@@ -439,7 +442,8 @@ impl SessionBuffer {
         }
         state.last_taken_before_stream = state.last_taken;
         let State { held, returned, .. } = &mut *state;
-        // Messages still being returned keep blocking those behind them, unless the session is new.
+        // A message whose retry, release or park is pending keeps blocking later messages, unless
+        // the session is new.
         returned.retain(|token, _| attached.resumed && held.contains_key(token));
         state.order = attached.order();
         state.auto_ack = attached.auto_ack;
@@ -515,8 +519,8 @@ impl SessionBuffer {
         self.state.lock().connected
     }
 
-    /// Whether the token was redelivered on this stream, which proves that its lease was valid when
-    /// the session resumed.
+    /// Whether the token was redelivered on this stream. A redelivery proves that the lease was
+    /// valid when the session resumed.
     pub(super) fn was_redelivered(&self, token: u64) -> bool {
         self.state.lock().again.contains(&token)
     }

@@ -8,8 +8,8 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(super) struct Signal {
     notify: Notify,
-    /// Whether load changes wake the supervisor. They matter only while the partitions together may
-    /// lease more than the consumer's credit.
+    /// Whether load changes wake the supervisor. Load matters only while the partitions together
+    /// may lease more than the consumer's credit.
     watches_load: AtomicBool,
     /// A partition count that a session has learned; 0 if none.
     raised: AtomicU32,
@@ -36,7 +36,8 @@ impl Signal {
         self.notify.notify_one();
     }
 
-    /// Waits for a change. Returns a count of partitions if that is what has changed.
+    /// Waits for a change in load or partition count. Returns the new partition count, if a session
+    /// reported one.
     pub(super) async fn changed(&self) -> Option<u32> {
         self.notify.notified().await;
         Some(self.raised.swap(0, Ordering::Relaxed)).filter(|partitions| *partitions > 0)

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 
-/// How long a session with nothing outstanding may take to end. It outlasts an election.
+/// How long to wait for an idle session to end. Longer than an election takes.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// A session that has been told to end.

@@ -38,8 +38,8 @@ const DEFINITION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of cached partition counts.
 const COUNTS_MAX: usize = 1024;
 
-/// The partition of a key in a queue with this many partitions. Kafka's Java client computes the
-/// same.
+/// The partition of a key in a queue with this many partitions. The result matches that of Kafka's
+/// Java client.
 ///
 /// ```
 /// assert_eq!(quorate_client::partition_of(b"foobar", 9), 0);
@@ -75,8 +75,8 @@ pub(crate) fn lacks_definition(error: &Error) -> bool {
     )
 }
 
-/// Reads how many partitions a queue has; 0 if it has none, which is also what an older server
-/// says.
+/// Reads a queue's partition count. Returns 0 if the queue is not partitioned, or if the server is
+/// too old to support partitions.
 pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Result<u32, Error> {
     let namespace = calls.namespace();
     let name = queue.into();
@@ -172,7 +172,8 @@ pub(crate) async fn retry_until_defined<T, F: Future<Output = Result<T, Error>>>
     }
 }
 
-/// Reads from a queue, or from each of its partitions. `request` gets the namespace.
+/// Reads from a queue, or from each of its partitions. `request` builds each request from the
+/// namespace name, including any partition suffix.
 pub(crate) async fn read_all<Q: Unary>(
     calls: &Caller,
     request: impl Fn(String) -> Q,
@@ -189,8 +190,8 @@ pub(crate) async fn read_all<Q: Unary>(
         .await
 }
 
-/// Sends a write to a queue, or to each of its partitions. `request` gets the namespace and the
-/// number of requests.
+/// Sends a write to a queue, or to each of its partitions. `request` builds each request from the
+/// namespace name and the total number of requests.
 pub(crate) async fn write_all<Q: Unary>(
     calls: &Caller,
     request: impl Fn(String, u32) -> Q,

@@ -1,8 +1,9 @@
 //! Divides a consumer's credit among partitions. Does no I/O.
 //!
-//! Every partition needs some credit, or its messages would never arrive. With many partitions that
-//! is more than the consumer has. A surplus that persists is then released, and the partitions that
-//! have messages take turns. Those without messages keep their credit, so nothing has to poll them.
+//! Every partition needs some credit, or its messages would never arrive. With many partitions,
+//! those shares add up to more than the consumer's credit. If too many messages stay leased, the
+//! surplus is released, and the partitions that have messages take turns. Partitions without
+//! messages keep their credit, so nothing has to poll them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,15 +35,16 @@ pub(crate) struct Turns {
     limit: u32,
     /// Minimum credit per partition.
     floor: u32,
-    /// For each partition, how often its messages were released since one was taken.
+    /// For each partition, how often its buffered messages were released since the application last
+    /// took one.
     releases: Vec<u32>,
     /// The partitions without credit, in the order in which they get it back.
     waiting: VecDeque<usize>,
     /// The partitions that were just given credit again, each with the time by which it should
     /// deliver a message.
     invited: Vec<(usize, Instant)>,
-    /// How many partitions in a row were given credit but delivered nothing. Each lets one more
-    /// partition be tried concurrently.
+    /// How many partitions in a row were given credit but delivered nothing. For each such miss,
+    /// one more partition gets credit concurrently.
     misses: usize,
     surplus_since: Option<Instant>,
     /// Whether only partition 0 delivers, because the queue has just been partitioned.
@@ -100,8 +102,8 @@ impl Turns {
         self.limit as usize
     }
 
-    /// A partition's share of the credit, except while it is withdrawn in favour of other
-    /// partitions.
+    /// A partition's normal share of the credit. This ignores any temporary withdrawal in favour of
+    /// other partitions.
     pub(crate) fn base_credit(&self, partition: usize) -> u32 {
         if self.only_first {
             return if partition == 0 { self.credit } else { 0 };

@@ -276,7 +276,8 @@ impl Actor {
         })
     }
 
-    /// Processes one response. Returns whether it was a rejection, which leaves a sequence gap.
+    /// Processes one response. Returns true if it rejected a batch. A rejection leaves a gap in the
+    /// sequence numbers.
     fn on_response(
         &mut self,
         stream: &Stream,
@@ -325,8 +326,8 @@ impl Actor {
                 Some(
                     Reason::ProducerFenced | Reason::UnknownProducer | Reason::ReceiptForgotten,
                 ) => Err(Self::on_session_lost(error)),
-                // The batch was stored on an earlier stream and only its receipt is rejected, so
-                // its sequence numbers are used up.
+                // The batch was stored on an earlier stream, and the server only failed to return
+                // its receipt. Its sequence numbers must not be reused.
                 _ if self.ledger.is_stored(first_seq) => {
                     self.last_rejection = Some(format!("the leader returned: {error}"));
                     Err(if error.retryable() {
@@ -448,8 +449,9 @@ impl Actor {
         End::Closed
     }
 
-    /// Reopens the session if it was fenced: a delayed open request from this same producer can
-    /// cause that, and resuming fails only if another producer took over. Other errors are fatal.
+    /// Reopens the session if it was fenced, and treats other errors as fatal. A delayed open
+    /// request from this same producer can fence the session. The reopen fails only if another
+    /// producer really took over.
     fn on_session_lost(error: Error) -> End {
         match error.reason() {
             Some(Reason::ProducerFenced) => End::Reopen { pause: true },

@@ -38,7 +38,8 @@ impl Closing {
         let _ = self.reply.send(Ok(())); // the caller may be gone
     }
 
-    /// Reports the best known outcome of the close when the producer ends with `error`.
+    /// Completes a pending close when the producer fails with `error`. If the close was sent and
+    /// the session is gone, the close counts as successful.
     pub(super) fn fail(self, error: &Error) {
         let error = match self {
             Self { sent: true, .. } if is_session_ended(error) => return self.succeed(),
@@ -71,7 +72,7 @@ pub(super) async fn send_close(stream: Stream, batch: v1::PublishBatch) -> Answe
         mut responses,
         ..
     } = stream;
-    // Ignore a failed send: if the stream has closed, the reason arrives with its responses.
+    // Ignore a failed send. If the stream has closed, the response stream reports why.
     let _ = requests
         .send(v1::PublishRequest {
             request: Some(Request::Batch(batch)),

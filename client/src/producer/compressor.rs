@@ -14,8 +14,9 @@ const BATCHES_SKIPPED_MAX: u32 = 32;
 pub(super) struct Compressor {
     is_enabled: bool,
     left_to_skip: u32,
-    /// How many batches to send uncompressed after the next one that does not shrink. It starts at
-    /// 0 and doubles with each such batch in a row, so an isolated one causes no pause.
+    /// How many batches to send uncompressed the next time a batch does not shrink. The pause
+    /// starts at 0, so a single incompressible batch causes none. It doubles with each further one
+    /// in a row.
     next_pause: u32,
 }
 

@@ -1,7 +1,7 @@
 //! Encodes a message, and queues it once its session's in-flight window has space.
 //!
-//! Most sends need not wait. They take a path without futures, which is also compiled only once
-//! instead of for each message type.
+//! Most sends need not wait. They take a fast path without futures. That path is compiled only
+//! once, instead of once per message type.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
@@ -37,8 +37,8 @@ struct Routed<'a> {
 }
 
 impl Routed<'_> {
-    /// Whether a keyless message should wait for its session to connect, so that it can still go to
-    /// another partition if that fails.
+    /// Whether this message has no key and its session is still connecting. Such a message waits,
+    /// so that it can go to another partition if the connection fails.
     fn awaits_connection(&self, now: Instant) -> bool {
         self.choice.is_keyless && self.choice.session.is_connecting(now)
     }

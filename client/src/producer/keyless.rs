@@ -156,8 +156,8 @@ impl Sessions {
         waiting.await.is_ok()
     }
 
-    /// Opens the sessions of all partitions after one has failed to connect, so that other
-    /// unreachable ones time out together instead of one after another.
+    /// Opens the sessions of all partitions. Called after one session has failed to connect, so
+    /// that any other unreachable partitions time out concurrently.
     pub(super) fn open_all(&self) {
         let mut table = self.table.lock();
         for partition in 0..table.partitions {
@@ -211,8 +211,8 @@ pub(super) struct Detour {
 }
 
 impl Detour {
-    /// Resends a message that a full partition rejected to another partition. It keeps its slot in
-    /// the first session's window, so that a flush waits for it.
+    /// Resends a message to another partition, after a full partition rejected it. The message
+    /// keeps its slot in the first session's window, so that a flush waits for it.
     pub(super) fn start(self, item: Item, refusal: Error) {
         let Some(sessions) = self.sessions.upgrade() else {
             return drop(item.reply.send(Err(refusal)));

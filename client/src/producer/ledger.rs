@@ -59,11 +59,11 @@ impl Freed {
 struct Batch {
     first_seq: u64,
     items: Vec<Item>,
-    /// Whether the batch was sent on any stream, and so may be stored. If it was sent before the
-    /// session was last opened, [`Ledger::stored`] tells whether it is.
+    /// Whether the batch was sent on any stream, and so may be stored. For a batch sent before the
+    /// session was last opened, [`Ledger::stored`] tells whether it was stored.
     ever_sent: bool,
-    /// Whether the server rejected the batch because an earlier rejection left a gap in the
-    /// sequence numbers. It is resent on the next stream.
+    /// Whether the server rejected the batch for a gap in the sequence numbers, left by an earlier
+    /// rejection. The batch is resent on the next stream.
     gap: bool,
 }
 
@@ -173,7 +173,8 @@ impl Ledger {
         self.confirmed
     }
 
-    /// The deadline of the oldest message, since responses arrive in order.
+    /// The deadline of the oldest unconfirmed message. Responses arrive in order, so no other
+    /// deadline needs checking.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let oldest = self
             .batches
@@ -323,8 +324,8 @@ impl Ledger {
         Some(freed)
     }
 
-    /// Fails permanently rejected messages with `error`, which leaves a gap until
-    /// [`Ledger::rewind`]. Only for batches that are not [stored](Ledger::is_stored).
+    /// Fails permanently rejected messages with `error`. This leaves a gap in the sequence numbers
+    /// until [`Ledger::rewind`]. Do not call it for batches that are [stored](Ledger::is_stored).
     pub(super) fn refuse(&mut self, first_seq: u64, count: u64, error: &Error) -> Option<Freed> {
         let mut freed = Freed::default();
         for mut item in self
@@ -343,8 +344,8 @@ impl Ledger {
     }
 
     /// Splits batches that were rejected for one invalid message. Each message is resent alone on
-    /// the next stream, so that the valid ones are stored. Returns `None` if they do not match what
-    /// was sent.
+    /// the next stream, so that the valid ones are stored. Returns `None` if `first_seq` and
+    /// `count` do not match the batches sent.
     pub(super) fn split_rejected(&mut self, first_seq: u64, count: u64) -> Option<()> {
         let at = self
             .batches
@@ -407,8 +408,8 @@ impl Ledger {
     }
 
     /// Reports an unknown outcome for batches that are stored but not yet relayed to their
-    /// partition: the oldest, which the server reported, and those stored before the session was
-    /// last opened.
+    /// partition. These are the oldest batch, for which the server returned the error, and all
+    /// batches stored before the session was last opened.
     pub(super) fn fail_in_transit(&mut self, cause: &Error) {
         let last = self
             .batches

@@ -213,8 +213,8 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             window: (self.window as usize, window_bytes as usize),
         };
         let queue = self.queue.as_str().into();
-        // Use one session per partition only if the caller does not rely on the stored messages
-        // being a prefix of those sent, which only a single session guarantees.
+        // Use one session per partition, unless the caller relies on the stored messages being a
+        // prefix of those sent. Only a single session guarantees such a prefix.
         let is_direct = !is_named && !self.ends_with_refusal && calls.bound_partition().is_none();
         let name = session.clone();
         let ends_with_refusal = self.ends_with_refusal;
@@ -250,10 +250,10 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
 /// session by name to find out how many messages were stored.
 ///
 /// On a partitioned queue all of this holds for each partition, which has its own session and
-/// window. If one fails, the others go on. A named session, or one that ends with a refusal,
-/// instead sends everything through partition 0, which is slower. Messages without a key avoid
-/// partitions that are down or full. If the queue gains partitions, the producer follows within
-/// seconds, and the server relays meanwhile.
+/// window. If one fails, the others go on. A producer with a named session or with
+/// `end_with_refusal` is slower: it sends everything through partition 0. Messages without a key
+/// avoid partitions that are down or full. If the queue gains partitions, the producer starts using
+/// them within seconds. Until then, the server relays messages to the right partition.
 ///
 /// Dropping the producer stops it immediately and leaves the session to expire on the server.
 /// [`Producer::close`] shuts down gracefully.

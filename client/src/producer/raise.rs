@@ -1,7 +1,8 @@
 //! Adopts a higher partition count without reordering any key.
 //!
-//! Until the producer adopts it, the server relays misrouted messages and confirms them on arrival.
-//! So the producer switches only when all its messages are confirmed.
+//! Until the producer adopts the new count, the server relays misrouted messages to the right
+//! partition. It confirms each only after it has arrived there. The producer therefore switches
+//! only when all its messages are confirmed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::random;
 
 /// Minimum interval between partition count refreshes that are triggered by relayed messages.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long new messages are held back while earlier ones are confirmed, before a change of the
-/// partition count. If that takes longer, the producer keeps the old count for now.
+/// How long new messages may be held back before a change of the partition count. If the earlier
+/// messages are not confirmed within this time, the producer keeps the old count for now.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The TTL of the temporary session that is opened only to read the partition count.
 const PROBE_TTL_MS: u64 = 1000;
@@ -42,8 +43,9 @@ impl Recount {
 }
 
 impl Sessions {
-    /// Refreshes the partition count in the background, if that is due or if the server relayed one
-    /// of `session`'s messages, which suggests that the count has grown.
+    /// Refreshes the partition count in the background when a refresh is due. It also refreshes if
+    /// the server relayed one of `session`'s messages, since a relay suggests that the count has
+    /// grown.
     pub(super) fn refresh_count_if_due(
         self: &Arc<Self>,
         table: &mut Table,

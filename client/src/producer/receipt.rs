@@ -21,8 +21,8 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Position of the message in the queue, or in its partition. 0 if it was relayed there from
-    /// another one.
+    /// Position of the message in the queue, or in its partition. 0 means that the message was
+    /// relayed from another partition.
     pub position: u64,
     /// Whether the message was already stored, either by an attempt whose response was lost or
     /// under the same message id.
@@ -81,9 +81,10 @@ impl Route {
 }
 
 impl Pending {
-    /// The message's partition; `None` if the queue has none, or if it is not known. Before the
-    /// receipt it is only the expected one, which is wrong if the count was just raised, or if a
-    /// message without a key meets a full partition. For the real one, await `&mut pending` first.
+    /// The message's partition; `None` if the queue is not partitioned or the partition is unknown.
+    /// Before the receipt arrives, this is only a prediction. It is wrong if the partition count
+    /// was just raised, or if a full partition rejects a message without a key. Await
+    /// `&mut pending` first to get the actual partition.
     pub fn partition(&self) -> Option<u32> {
         self.route.partition
     }
@@ -94,7 +95,7 @@ impl Future for Pending {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         // Bypass Tokio's cooperative budget, so that the caller takes all of a batch's receipts
-        // without yielding, and its next messages form one batch.
+        // without yielding. The caller's next messages then form one batch.
         let answer = ready!(Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx));
         let confirmed = answer.unwrap_or_else(|_| Err(aborted_error()))?;
         self.route.confirm(&confirmed);

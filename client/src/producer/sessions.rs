@@ -137,8 +137,8 @@ impl Sessions {
         let is_keyless = partition.is_none();
         let partition =
             partition.unwrap_or_else(|| table.next_keyless_partition(self.settings.limits, now));
-        // A partition beyond the known count may have been added since, so leave it to the server
-        // to validate.
+        // The partition may be newer than the known count, so let the server validate it. Send the
+        // message through partition 0 in that case.
         let entry = if partition < table.partitions {
             partition
         } else {
@@ -167,8 +167,8 @@ impl Sessions {
                 ..
             } = &self.settings;
             let _runtime = self.runtime.enter();
-            // Partition 0 needs a different session name: if the queue had no partitions at first,
-            // the producer's first session already uses this one there.
+            // Partition 0 needs a different session name. If the queue was partitioned after the
+            // producer opened, the producer's first session already uses `name` there.
             let name = if partition == 0 {
                 format!("{name}-0")
             } else {

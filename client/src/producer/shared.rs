@@ -21,8 +21,8 @@ pub(super) struct SessionWindow {
     pub(super) failed: Mutex<Option<Error>>,
     /// Whether the session has a stream to a leader.
     pub(super) connected: watch::Sender<bool>,
-    /// The partition count with which the server last relayed a message to another partition, at
-    /// least 1. 0 means that nothing was relayed since this was last read.
+    /// The partition count that the server last used to relay a message to another partition. It is
+    /// at least 1 after a relay. Reading it resets it to 0.
     relayed_by: AtomicU32,
 }
 
@@ -60,8 +60,8 @@ impl SessionWindow {
     /// Waits for window space for one message of `share` bytes, and reserves it. Cancel safe.
     pub(super) async fn reserve(&self, share: u32) -> Result<(), Error> {
         let closed = |_| self.failure();
-        // Bypass Tokio's cooperative budget, which this send has already been charged for: a forced
-        // yield here could let a later send overtake it.
+        // Bypass Tokio's cooperative budget: a forced yield here could let a later send overtake
+        // this one. The send has already been charged to the budget.
         let slot = unconstrained(self.messages.acquire())
             .await
             .map_err(closed)?;

@@ -71,7 +71,8 @@ impl Opener {
         self.request.namespace = bind(&self.request.namespace, 0);
     }
 
-    /// Whether partition 0 says that the queue does not exist in this partition.
+    /// Asks partition 0 whether the queue is really absent from this session's partition, and not
+    /// just still propagating to it.
     pub(super) async fn is_gone(&self, queue: &str) -> bool {
         let Some((calls, partition)) = &self.added else {
             return true;
@@ -90,8 +91,8 @@ impl Opener {
         }
     }
 
-    /// Makes later opens resume this session. They fail if another producer has taken it over
-    /// meanwhile.
+    /// Makes later opens resume this session. Such an open fails if another producer has taken over
+    /// the session meanwhile.
     pub(super) fn resume(&mut self, opened: &v1::ProducerOpened) {
         self.request.resume = opened.producer;
     }

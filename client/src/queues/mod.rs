@@ -68,7 +68,7 @@ pub enum Which {
 }
 
 impl Which {
-    /// Splits it into the wire fields position and id, one of which is unset.
+    /// Converts to the wire fields `position` and `id`. The unused one is 0 or empty.
     pub(crate) fn into_position_and_id(self) -> (u64, String) {
         match self {
             Self::At(position) => (position, String::new()),
@@ -91,10 +91,10 @@ impl From<&str> for Which {
 
 /// Manages the queues of one namespace. Reads are linearizable.
 ///
-/// On a partitioned queue, statistics are sums of figures from different instants, and a partition
-/// that does not respond is an error. Anything that takes or returns positions ([`Queues::peek`],
-/// [`Queues::parked`], [`Queues::trace`], [`Which::At`], [`Start::Position`]) fails with
-/// `PARTITION_REQUIRED` unless the client is bound to a partition.
+/// On a partitioned queue, statistics are summed over the partitions, each read at a different
+/// instant. The call fails if any partition does not respond. Anything that takes or returns
+/// positions ([`Queues::peek`], [`Queues::parked`], [`Queues::trace`], [`Which::At`],
+/// [`Start::Position`]) fails with `PARTITION_REQUIRED` unless the client is bound to a partition.
 ///
 /// ```no_run
 /// # use std::time::Duration;

@@ -16,8 +16,8 @@ use crate::settings::{QueueSettings, QueueSpec, SubscriptionSettings};
 
 impl Queues {
     /// Creates a queue with 2 to 1024 partitions; 0 or 1 creates a plain one. If the namespace has
-    /// too few, it calls [`Namespaces::add_partitions`] with `shards` (0 for the default), which
-    /// needs a cluster administrator. Idempotent, like [`Queues::create`].
+    /// too few partitions, this calls [`Namespaces::add_partitions`] with `shards`, where 0 means
+    /// the default. That call needs a cluster administrator. Idempotent, like [`Queues::create`].
     ///
     /// ```no_run
     /// # use quorate_client::{Client, DeliveryOrder, Error, Message, QueueSettings, SubscriptionSettings};
@@ -50,9 +50,10 @@ impl Queues {
     /// Partitions a running queue, and keeps its order by key: the new partitions deliver once the
     /// stored messages are finished. `shards` is as for [`Queues::create_partitioned`].
     ///
-    /// With `remap_keys` they deliver at once, so order by key holds only if the producers are
-    /// stopped and the queue is drained first. It is required to raise the count of a partitioned
-    /// queue. Consumers and following readers then find the new partitions within 30 s.
+    /// With `remap_keys` the new partitions deliver at once, so order by key holds only if the
+    /// producers are stopped and the queue is drained first. Raising the count of an already
+    /// partitioned queue requires `remap_keys`. Consumers and following readers then find the new
+    /// partitions within 30 s.
     ///
     /// Stored messages, their ids and local KV keys always stay in their partition.
     ///
@@ -135,7 +136,8 @@ impl Queues {
                         .await?;
                     deadline = Some(self.calls.deadline());
                 }
-                // The namespace's shard hears of the new partitions a moment later.
+                // Retry after a pause: the namespace's shard learns of the new partitions with a
+                // short delay.
                 Some(deadline) if Instant::now() < deadline => {
                     tokio::time::sleep(backoff.wait(self.calls.router.random())).await;
                 }
@@ -201,8 +203,8 @@ impl Queues {
         Ok(all)
     }
 
-    /// [`Queues::stat`] with the number of messages that are committed, but have not reached their
-    /// partition. A bound client gets those that are leaving its partition.
+    /// [`Queues::stat`] with the number of committed messages that are still being relayed to their
+    /// partition. A client bound to a partition counts the messages being relayed out of it.
     ///
     /// # Errors
     /// Same as [`Queues::stat`].

@@ -13,8 +13,8 @@ impl Queues {
     /// Registers a schema as a version of the subject `NAME-value`, and makes the queue refuse
     /// other bodies. Returns the schema's id.
     ///
-    /// A program may call this whenever it starts, because an earlier version does not replace a
-    /// later one.
+    /// Safe to call at every startup: an older version of the schema never replaces a newer one on
+    /// the queue.
     ///
     /// # Errors
     /// As for [`Schemas::register`] and [`Queues::modify`].
@@ -35,15 +35,15 @@ impl Queues {
     }
 }
 
-/// Forbids unknown fields in the objects of a type's JSON Schema that do not say otherwise. Only
-/// then is a new optional field a compatible change.
+/// Forbids unknown fields in each object of a JSON Schema, unless the object has its own rule for
+/// them. Adding an optional field is a compatible change only if unknown fields were forbidden.
 pub(crate) fn close_objects(schema: Value) -> Value {
     let mut closed = schema.clone();
     forbid_unknown_fields(&mut closed).map_or(schema, |()| closed)
 }
 
 /// Forbids unknown fields throughout a JSON Schema. Returns `None` if several subschemas describe
-/// one object, because each would forbid the others' fields.
+/// one object. Each subschema would then forbid the fields of the others.
 fn forbid_unknown_fields(schema: &mut Value) -> Option<()> {
     let Value::Object(keywords) = schema else {
         return Some(());

@@ -35,7 +35,7 @@ impl Queues {
         CreatedQueue::from_wire(created)
     }
 
-    /// Changes a queue's own settings in one atomic step, and returns whether they differ now.
+    /// Changes a queue's own settings in one atomic step, and returns whether anything changed.
     /// `change` gets the current settings, and runs again after a concurrent update or a lost
     /// response, so it should be idempotent.
     ///
@@ -75,8 +75,8 @@ impl Queues {
                 }
                 updated => updated?.revision,
             };
-            // Read the settings back if one is new to this queue, because an older server ignores
-            // those it does not know.
+            // If the update adds a setting, read the settings back to verify it. An older server
+            // silently ignores settings that it does not know.
             if update.check_stored(&current.spec).is_err() {
                 let stored = self.read_definition(name).await?;
                 if stored.queue.revision == revision {

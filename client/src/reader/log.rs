@@ -43,8 +43,8 @@ pub struct StoredMessage {
     /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
     /// Positions between the previous message and this one that are no longer stored. With
-    /// latest-per-key retention, superseded messages are not listed, where they can be
-    /// distinguished from messages deleted for another reason.
+    /// latest-per-key retention, superseded messages are left out of this list. They may still
+    /// appear if the server cannot tell why they were deleted.
     pub missing: Vec<Range<u64>>,
     /// Id, key, subject, headers and other metadata. A rescheduled message has its current time in
     /// `deliver_at`.
@@ -120,7 +120,8 @@ impl Log {
         }
     }
 
-    /// Pending if [`Log::fill`] has to be called first.
+    /// Returns the next buffered message without waiting. `Poll::Pending` means that [`Log::fill`]
+    /// must be called first.
     pub(super) fn try_next(&mut self) -> Poll<Option<Result<StoredMessage, Error>>> {
         match self.ready.pop_front() {
             Some(stored) => Poll::Ready(Some(self.decode_stored(stored))),
@@ -150,7 +151,7 @@ impl Log {
     pub(super) fn bind_to_first(&mut self) {
         self.calls = self.calls.partition(0);
         self.request.namespace = self.calls.namespace();
-        // Drop the stream: the server ends one that is not bound to a partition anyway.
+        // Drop the old stream. It is not bound to a partition, so the server would end it anyway.
         self.stream = None;
     }
 

@@ -19,7 +19,7 @@ use crate::select::Start;
 pub(crate) use log::Log;
 pub use log::StoredMessage;
 
-/// The pause before a partition that does not have the queue yet is asked again.
+/// The delay before retrying a partition that does not have the queue yet.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Reads a queue's stored messages in position order. Resumes automatically after a leader change.
@@ -49,7 +49,8 @@ pub struct Reader {
     single: Option<Log>,
     recount_at: Instant,
     partitions: u32,
-    /// Reads in flight, which outlive a cancelled `next`. The lock only keeps the reader `Sync`.
+    /// Reads in flight. They are stored here so that they survive a cancelled `next`. The lock only
+    /// keeps the reader `Sync`.
     running: Mutex<FuturesUnordered<BoxFuture<'static, Event>>>,
     last: Option<u32>,
 }
@@ -132,9 +133,9 @@ impl Reader {
         self.last
     }
 
-    /// Positions after the last message read that are known to be no longer stored. Use it for
-    /// trailing gaps, which no [`StoredMessage::missing`] reports. On a partitioned queue it needs
-    /// a bound client, and is empty otherwise.
+    /// Positions after the last message read that are known to be no longer stored. Use it for gaps
+    /// at the end, since [`StoredMessage::missing`] covers only gaps before a message. On a
+    /// partitioned queue the result is empty unless the client is bound to a partition.
     pub fn missing(&self) -> impl Iterator<Item = Range<u64>> {
         self.single.iter().flat_map(Log::missing)
     }

@@ -22,12 +22,12 @@ use crate::silence::{ELECTION_POLL_INTERVAL, SILENCE};
 const CONGESTED_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the other nodes are asked while a call is slow.
 const SLOW_CALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often to ask a node that forwards an idle stream who the leader is. That node answers even
-/// if the leader is frozen.
+/// How often to ask a forwarding node who the leader is, while a stream through it is idle. The
+/// forwarding node answers even if the leader is frozen.
 const FORWARDER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A task that watches a leader for all idle streams to it, so that they are not woken for each
-/// check. It stops with the last of them.
+/// One task that watches a leader on behalf of all idle streams to it, so that each check does not
+/// wake every stream. The task stops when the last stream drops the watch.
 pub(super) struct LeaderWatch {
     leader: Leader,
     replaced: CancellationToken,
@@ -93,8 +93,9 @@ impl ShardRouter {
         }
     }
 
-    /// Runs an attempt at `address` for at most `limit`, or until the others name a new leader.
-    /// Without that, each attempt at a frozen leader would wait twice as long as the one before.
+    /// Runs an attempt at `address` for at most `limit`, but stops early if the other nodes name a
+    /// new leader. Without the early stop, each attempt at a frozen leader would wait twice as long
+    /// as the one before.
     pub(super) async fn run_until_leader_replaced<T>(
         &self,
         address: &Address,
@@ -113,7 +114,8 @@ impl ShardRouter {
         }
     }
 
-    // Boxed, so that it is compiled once and does not enlarge every call.
+    // Resolves when the other nodes name a leader other than `address`. The future is boxed, so
+    // that it is compiled once and does not enlarge every call.
     fn await_replacement<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let advertised = self.known.lock().advertised.clone();
@@ -140,8 +142,8 @@ impl ShardRouter {
         })
     }
 
-    /// Resolves when a node names another leader. Nodes are polled independently, so that a second
-    /// address of the silent node cannot delay the rest.
+    /// Resolves when a node names a leader other than `suspect`. Each address is polled
+    /// independently: one may be a second address of the silent node, and must not delay the rest.
     async fn await_successor(&self, suspect: Suspect<'_>, interval: Duration) -> Address {
         let poll = |other: Source| async move {
             loop {
@@ -189,8 +191,8 @@ impl ShardRouter {
 
     async fn ask_peers_for_leader(&self, suspect: Suspect<'_>) -> PeerReport {
         let others = self.other_sources(suspect);
-        // If there is no other node to ask, assume the same leader: only a new connection can
-        // reveal a change.
+        // If there is no other node to ask, assume that the leader is unchanged. Only a new
+        // connection could reveal a change.
         let mut leads_on = others.is_empty();
         let mut asking = FuturesUnordered::new();
         for other in others {
@@ -213,7 +215,8 @@ impl ShardRouter {
         }
     }
 
-    /// Whether the leader responds only on a newer connection than the stream's.
+    /// Whether the stream must reconnect: the leader responds, but only on a connection newer than
+    /// the stream's.
     async fn needs_new_connection(&self, current: &Leader) -> bool {
         if let Ok((channel, made)) = self.channel(&current.address)
             && members_within(CONGESTED_TIMEOUT, channel).await.is_some()
@@ -235,8 +238,8 @@ impl ShardRouter {
         let is_usable = |it: &Arc<LeaderWatch>| {
             it.leader.has_same_route(current) && !it.replaced.is_cancelled()
         };
-        // Do not reuse a watch that lacks the leader's advertised address if it is known now,
-        // because such a watch recognises fewer reports about the leader.
+        // If the leader's advertised address is known now, do not reuse a watch that was started
+        // without it. That watch would recognise fewer reports about the leader.
         let is_informed =
             |it: &Arc<LeaderWatch>| it.leader.advertised.is_some() || current.advertised.is_none();
         if let Some(watch) = latest.upgrade().filter(is_usable).filter(is_informed) {

@@ -13,7 +13,8 @@ use crate::connect::{Address, Channel};
 
 /// Timeout of a members request.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often the members are read again. Open streams would never show a change.
+/// How often the member list is refreshed. A client that only uses open streams would otherwise
+/// never learn of membership changes.
 const REFRESH: Duration = Duration::from_secs(5);
 
 impl ShardRouter {

@@ -44,8 +44,8 @@ pub(crate) struct ShardRouter {
     random: Arc<dyn Random>,
     known: Mutex<KnownNodes>,
     learning: Once,
-    /// The new leader that a slow call last found, and when. Locked by the call that is looking for
-    /// one.
+    /// The new leader that a slow call last found, and when. A call holds the lock while it looks
+    /// for a new leader.
     successor: tokio::sync::Mutex<Option<(Instant, Address)>>,
 }
 
@@ -96,8 +96,8 @@ pub(crate) struct LeaderResponse<T> {
     pub(crate) leader: Leader,
 }
 
-/// A leader that responded. It records the channel too, because another host may have the address
-/// by now.
+/// A leader that responded, and the channel that it responded on. The address alone is not enough,
+/// because another host may have taken it over since.
 #[derive(Clone)]
 pub(crate) struct Leader {
     pub(crate) lane: Lane,
@@ -219,8 +219,8 @@ impl ShardRouter {
             .call_with_retries(deadline, attempt_timeout, attempt)
             .await;
         let transit = transit.into_inner();
-        // An in-transit error proves the commit, so it takes precedence over the errors of later
-        // retries.
+        // An `IN_TRANSIT` error proves that the request is committed. Report it instead of any
+        // error from a later retry.
         result.map_err(|failed| Failed {
             error: transit.unwrap_or(failed.error),
             ..failed
@@ -271,7 +271,7 @@ impl ShardRouter {
                     return Err(Failed::new(error, true));
                 }
             }
-            // Errors from a Quorate node carry details, so one without them came from the
+            // Errors from a Quorate node carry details. An error without details came from the
             // transport.
             let is_silent = !matches!(&result, Some(Err(status)) if !status.details().is_empty());
             let referrer = search
@@ -319,8 +319,8 @@ impl ShardRouter {
             Verdict::Redirect { leader, answer } => {
                 search.hops += 1;
                 search.redirect = leader.clone().map(|leader| (address.clone(), leader));
-                // A node that redirects to the address just used is probably behind a load
-                // balancer, so ask it to forward calls instead.
+                // The node redirects to the address that was just used, so that address is probably
+                // a load balancer. Ask the nodes to forward calls instead.
                 if leader.as_ref() == Some(address) {
                     self.request_forwarding(address);
                 }
@@ -432,7 +432,7 @@ impl ShardRouter {
     }
 
     /// Drops the channel to a node, unless it is recent, so that the next call reconnects. Returns
-    /// whether it did.
+    /// whether the channel was dropped.
     fn drop_old_channel(&self, address: &Address) -> bool {
         let mut known = self.known.lock();
         let is_old = known
@@ -550,7 +550,8 @@ impl ShardRouter {
         }
     }
 
-    /// Notes that `answered` serves calls. Returns the leader, if that node only forwards to it.
+    /// Records that the node at `answered` served a call. If that node only forwards calls, returns
+    /// the real leader's address.
     async fn record_success(&self, answered: &Address) -> Option<Address> {
         let channel = {
             let mut known = self.known.lock();
@@ -578,8 +579,8 @@ impl ShardRouter {
             let (channel, _) = self.channel(&behind).ok()?;
             let redirects = self.headers.redirects.clone();
             let address = behind.clone();
-            // Probe the leader's own address in the background, since that may take until the
-            // timeout.
+            // Probe the leader's own address in the background, because the probe may block until
+            // its timeout.
             tokio::spawn(async move {
                 members(channel)
                     .await

@@ -1,8 +1,8 @@
 //! The connections on which a client asks for a silent leader's successor.
 //!
-//! A client may reach the cluster only through a load balancer: from outside, or while DNS still
-//! caches a new pod's name as missing. Spare connections to the same address then lead to other
-//! nodes.
+//! Sometimes a load balancer is the client's only way into the cluster. That happens from outside,
+//! or while DNS still caches a new pod's name as missing. Spare connections to the same address
+//! then lead to other nodes.
 
 use std::collections::btree_map::Entry;
 use std::time::Duration;
@@ -13,9 +13,11 @@ use super::ShardRouter;
 use super::members::{leader_of, members, members_within};
 use crate::connect::{Address, channel};
 
-/// The number of spare connections. Several are used, because each may reach the silent node again.
+/// The number of spare connections through a load balancer. One is not enough, because it may lead
+/// to the same silent node.
 const SPARES: usize = 3;
-/// Calls are forwarded to a new leader that does not answer directly within this time.
+/// How long a new leader has to answer on its own address. After that, calls are forwarded to it
+/// through another node.
 const DIRECT_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// Identifies a spare connection: its address and its index.

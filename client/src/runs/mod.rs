@@ -108,8 +108,8 @@ pub(crate) async fn probe(
     }
 }
 
-/// Fails if the server does not support workflows. Call it before creating one, because an older
-/// server would create a plain queue instead.
+/// Fails if the server does not support workflows. Call it before creating a workflow, because an
+/// older server would create a plain queue instead.
 pub(crate) async fn check_support(calls: &Caller, workflow: &str) -> Result<(), Error> {
     match probe(calls.unbound(), workflow, "", false).await {
         Err(error) if matches!(error, Error::Protocol(_)) || error.is_no_leader() => Err(error),
@@ -150,8 +150,8 @@ pub(crate) async fn locate(
     let mut others = (0..partitions).filter(|it| certain.is_none() && *it != likely);
     let mut failure = None;
     loop {
-        // Ask the other partitions after a head start, so that one that is down cannot hide a run
-        // stored elsewhere.
+        // Give the most likely partition a head start, then ask the others too. A partition that is
+        // down then cannot hide a run stored elsewhere.
         let answer = tokio::time::timeout(HEAD_START, asked.next()).await;
         asked.extend(others.by_ref().map(ask));
         let error = match answer {
@@ -184,7 +184,7 @@ pub(crate) async fn run_partition_core(
     Ok(partition.map_or_else(|| core.unbound(), |partition| core.partition(partition)))
 }
 
-/// Reads a run, once it has ended or is parked, or after `at_most`.
+/// Waits up to `at_most` for a workflow run to end or be parked, then returns its details.
 pub(crate) async fn show(
     calls: &Caller,
     workflow: &str,

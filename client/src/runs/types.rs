@@ -34,7 +34,7 @@ pub struct RunInfo {
     pub error: Option<String>,
     /// The name of the worker that executes it.
     pub worker: Option<String>,
-    /// How many of its signals it has not consumed.
+    /// The number of signals that the run has received but not consumed.
     pub unread: u64,
     /// Whether it was asked to cancel.
     pub cancel_requested: bool,
@@ -68,8 +68,8 @@ pub struct TimelineEntry {
     pub at_ms: u64,
     /// What happened.
     pub kind: EntryKind,
-    /// What the journal entry refers to: an operation and its occurrence number, such as
-    /// `reserve#2`, an event, a patch, or the parent of a starting run.
+    /// The subject of the journal entry. For an operation, this is its name and occurrence number,
+    /// such as `reserve#2`. Otherwise it names an event, a patch, or the run's parent.
     pub name: Option<String>,
     /// An input, a result or a signal's value, as JSON.
     pub value: Option<Bytes>,
@@ -147,7 +147,8 @@ impl RunDetails {
         })
     }
 
-    /// The journal entries of the steps whose messages are published and have no outcome yet.
+    /// Returns the journal entries of pending steps. A step is pending if its message was published
+    /// and no outcome is recorded yet.
     pub fn open_calls(&self) -> Vec<&TimelineEntry> {
         let mut open = std::collections::BTreeMap::new();
         for entry in &self.timeline {

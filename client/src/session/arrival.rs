@@ -1,7 +1,7 @@
 //! How long a committed transaction waits for its messages to reach other partitions.
 //!
-//! All transactions of a partition share its outboxes, so steps keep their order without waiting.
-//! The wait only keeps a later publish that enters at another partition from overtaking them.
+//! Messages that one partition relays to another keep their order even without this wait. The wait
+//! only stops a later publish, sent through a different partition, from overtaking them.
 
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
@@ -11,13 +11,14 @@ use crate::error::{Error, Reason, Refusal};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// Does not wait. Used for a worker's commit, whose result nobody reads.
+    /// Does not wait for messages to reach other partitions. Used for a worker's commit, because
+    /// nobody reads its result.
     Never,
-    /// Waits unless the target is down or full. Used when the application itself commits a
-    /// transaction with a lease, so that its loop is not blocked.
+    /// Waits for the relay unless the target partition is down or full. Used when the application
+    /// commits a transaction with a lease, so that its consume loop is not blocked.
     UnlessBlocked,
-    /// Waits until the timeout, and then succeeds anyway, because the caller needs the response to
-    /// learn which messages were skipped.
+    /// Waits for the relay until the timeout, and then succeeds anyway. The caller needs the
+    /// response to learn which messages were skipped.
     UntilTimeout,
     /// Waits until the timeout, and then fails with [`Error::is_committed`].
     Required,
@@ -39,8 +40,9 @@ impl Wait {
         }
     }
 
-    /// How long the server should wait for messages to reach other partitions. Only the retry of a
-    /// committed transaction waits for a blocked relay, and it does so outside the commit stream.
+    /// How long the server should wait for messages to reach other partitions. A first attempt
+    /// never waits for a blocked relay. Only the retry of a committed transaction does, in a unary
+    /// call outside the commit stream.
     pub(super) fn arrival(self, is_committed: bool) -> v1::Arrival {
         match self {
             Self::Never => v1::Arrival::Skip,

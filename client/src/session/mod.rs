@@ -30,11 +30,11 @@ use arrival::Wait;
 
 /// Idle time after which the session expires, in milliseconds; longer than any caller retries.
 const TTL_MS: u64 = 10 * 60 * 1000;
-/// How far sequence numbers may run ahead of the oldest in flight; somewhat less than the cluster
-/// remembers.
+/// How far a new sequence number may be ahead of the oldest in flight. It stays slightly below the
+/// number of transactions that the cluster remembers for deduplication.
 const SPAN_MAX: u64 = TRANSACTIONS_UNACKED_MAX - 96;
-/// Maximum times to open the session in one attempt. Another of our transactions may fence it each
-/// time.
+/// Maximum times to open the session in one attempt. Several may be needed, because a concurrent
+/// transaction of this client can reopen the session and so fence this one.
 const OPENINGS_MAX: usize = 4;
 /// First attempt timeout for a transaction that may publish to another partition; longer than the
 /// server's 2 s wait for the relay. Timing out earlier would reopen the session and fence all its
@@ -50,8 +50,9 @@ pub(crate) struct Session {
     /// Notified when a transaction has to wait for a sequence number.
     crowded: Notify,
     commits: stream::Commits,
-    /// A separate stream for transactions that never wait for a relay. A stream answers in order,
-    /// so they would otherwise be delayed by those that do.
+    /// A separate stream for transactions that never wait for a relay to another partition.
+    /// Responses on a stream arrive in order, so on a shared stream the waiting transactions would
+    /// delay these.
     prompt_commits: stream::Commits,
 }
 
@@ -89,8 +90,8 @@ impl Drop for Number<'_> {
     }
 }
 
-/// A future that, when it resolves, stops a committed transaction from waiting for a partition that
-/// is down or full.
+/// A future that ends a committed transaction's wait for its messages to reach a partition that is
+/// down or full.
 pub(crate) type ArrivalCutoff = Shared<BoxFuture<'static, ()>>;
 
 /// What is known of a transaction's attempts.
@@ -154,7 +155,8 @@ impl Session {
         if !done.in_transit || matches!(wait, Wait::Never | Wait::UnlessBlocked) {
             return Ok(done);
         }
-        // The server deduplicates the retry by its sequence number, so it only waits for the relay.
+        // Send the committed transaction again, only to wait for its relay to other partitions. The
+        // server deduplicates it by sequence number.
         transaction.attempts.lock().in_transit = true;
         let arrived = tokio::select! {
             biased;
@@ -168,7 +170,8 @@ impl Session {
         }
     }
 
-    /// Resolves when this sequence number prevents new ones from being assigned.
+    /// Resolves when the transaction `seq` is so far behind that no new sequence number can be
+    /// assigned until it completes.
     async fn wait_until_blocking(&self, seq: u64) {
         loop {
             let crowded = self.crowded.notified();
@@ -395,8 +398,8 @@ async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open,
     })
 }
 
-/// Whether the server makes this rejection before deduplication, in which case an earlier attempt
-/// may have been applied.
+/// Whether the server rejects a request for `reason` before it checks for duplicates. After such a
+/// rejection, an earlier attempt may still have been applied.
 fn is_from_admission(reason: &Reason) -> bool {
     matches!(
         reason,

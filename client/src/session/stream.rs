@@ -1,5 +1,5 @@
-//! Sends a session's transactions on a stream. Those that queue up while it is busy share a
-//! request.
+//! Sends a session's transactions on a stream. Transactions that queue up while the stream is busy
+//! are batched into one request.
 //!
 //! Each transaction behaves like a unary call: the session and the router handle retries and
 //! redirects.
@@ -25,13 +25,15 @@ use crate::inbox::close_and_take;
 use crate::router::Link;
 use crate::status::{Verdict, classify, status_of};
 
-/// A larger transaction uses a unary call, so that a full request stays within the server's limits.
+/// Maximum size of a transaction on the commit stream. A larger one uses a unary call, so that a
+/// full batch stays within the server's limits.
 const BYTES_MAX: usize = 32 * 1024;
 /// A transaction with more parts and messages than this also uses a unary call.
 const PARTS_MAX: usize = 16;
 /// An idle stream is closed after this long, before the server would close it.
 const IDLE: Duration = Duration::from_secs(20);
-/// A server without commit streams is asked again after this long. It may have been upgraded.
+/// How long to use unary calls after a server turns out not to support commit streams. The stream
+/// is then tried again, in case the server was upgraded.
 const STREAM_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 type Answer = oneshot::Sender<Result<v1::TransactResponse, Status>>;
@@ -224,8 +226,8 @@ async fn send_batch(
     if answers.is_empty() {
         return None;
     }
-    // The send can be ignored: the channel has capacity for every request in flight, and if it is
-    // closed, the response stream ends too.
+    // Ignore the result. The channel has capacity for every request in flight, so it is never full.
+    // If it is closed, the response stream ends too.
     let _ = requests.try_send(v1::CommitRequest { transactions });
     Some(answers)
 }

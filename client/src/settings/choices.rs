@@ -11,7 +11,8 @@ macro_rules! wire_numbers {
                 }
             }
 
-            /// A value from a newer server reads as the default, so an update leaves it alone.
+            /// Converts from protobuf. An unknown value from a newer server becomes the default, so
+            /// that an update leaves the setting unchanged.
             pub(super) fn from_wire(number: i32) -> Self {
                 match v1::$name::try_from(number) {
                     $(Ok(v1::$name::$variant) => Self::$variant,)*

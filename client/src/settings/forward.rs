@@ -3,8 +3,9 @@
 use quorate_proto::v1;
 
 /// Dead-letter routing: the queues that receive a copy of each message that a subscription gives up
-/// on, atomically with that event. The queues must be in the same namespace and exist when this is
-/// set. The copy's headers with the prefix `forwarded-` give its origin and the reason.
+/// on. Giving up and copying are one atomic step. The queues must be in the same namespace and
+/// exist when this is set. The copy's headers with the prefix `forwarded-` give its origin and the
+/// reason.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Forward, SubscriptionSettings};

@@ -31,8 +31,8 @@ pub struct SubscriptionOptions {
     pub rate: u32,
     /// The period that `rate` refers to. Requires `rate`. Zero means one second.
     pub rate_period: Duration,
-    /// Maximum burst of deliveries after an idle time. Requires `rate`. 0 means the rate's share of
-    /// 100 ms, at least 1.
+    /// Maximum burst of deliveries after an idle time. Requires `rate`. 0 means as many as `rate`
+    /// allows in 100 ms, but at least 1.
     pub burst: u32,
     /// Maximum messages leased at the same time; 0 means no limit.
     pub max_concurrency: u32,
@@ -85,8 +85,8 @@ impl SubscriptionOptions {
         }
     }
 
-    /// Checks what the server would refuse, so that a subscription is not created without its
-    /// options.
+    /// Runs the server's checks locally. Call it before creating a subscription, so that the
+    /// subscription is not created and its options then refused.
     ///
     /// # Errors
     /// [`Error::Config`], which names the option.

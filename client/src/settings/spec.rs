@@ -254,8 +254,9 @@ impl QueueSpec {
         }
     }
 
-    /// Builds the update from `current` to these settings. Newer settings are included only if they
-    /// changed: the server keeps those that an update omits, and an older cluster may refuse them.
+    /// Builds the update from `current` to these settings. Settings added in later releases are
+    /// included only if they changed, because an older cluster may refuse them. The server keeps
+    /// the stored value of each omitted one.
     pub(crate) fn into_update(self, current: &Self) -> Self {
         Self {
             // generated: spec-changes queue compression..

@@ -40,7 +40,8 @@ impl Topology {
         Self { calls }
     }
 
-    /// Creates a queue. An existing queue is renewed, whatever its settings and options.
+    /// Creates a queue. If the queue exists, this only restarts its expiry timer, even if its
+    /// settings and options differ.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID` or `QUOTA_REACHED`.
@@ -137,7 +138,8 @@ impl Topology {
         self.calls.write(request).await.map(drop)
     }
 
-    /// Deletes a queue, optionally only if it has no consumers, or no messages but parked ones.
+    /// Deletes a queue. With `if_unused`, it must have no consumers. With `if_empty`, it must have
+    /// no messages other than parked ones.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `IN_USE`.
@@ -220,8 +222,8 @@ impl Topology {
         }
     }
 
-    /// Deletes an exchange with the bindings from and to it; with `if_unused`, only if none leads
-    /// from it.
+    /// Deletes an exchange and all bindings from or to it. With `if_unused`, this fails if the
+    /// exchange is the source of any binding.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE` or `IN_USE`.
@@ -258,8 +260,8 @@ impl Topology {
         self.bindings(exchange, false, false).await
     }
 
-    /// Lists the bindings from an exchange that route nothing, because no owner has the permissions
-    /// for them.
+    /// Lists an exchange's stopped bindings. A binding stops routing when none of its owners has
+    /// the permissions that it needs.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`.

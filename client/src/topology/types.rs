@@ -21,10 +21,11 @@ pub struct QueueOptions {
     pub expires: Option<Duration>,
     /// Exchanges cap message priorities at this value; 0 means no limit.
     pub max_priority: u8,
-    /// Header whose value exchanges use as the key of a message without one. If empty, they use the
-    /// routing key.
+    /// The header that supplies the key when an exchange routes a message without a key to this
+    /// queue. An empty name selects the routing key instead.
     pub key_header: Option<String>,
-    /// Header whose value exchanges use as the id of a message without one.
+    /// The header that supplies the id when an exchange routes a message without an id to this
+    /// queue.
     pub id_header: Option<String>,
     /// Where the `default` subscription sends messages that are parked, exhausted, expired or
     /// dropped.
@@ -134,8 +135,8 @@ pub struct Exchange {
     pub alternate: Option<String>,
     /// The exchange's labels: at most 32, with 4 KiB in total.
     pub labels: BTreeMap<String, String>,
-    /// Messages that are published to it are delayed by their `x-delay` header, in milliseconds.
-    /// Needs format version 6.
+    /// Whether the exchange delays each message by its `x-delay` header, in milliseconds. Needs
+    /// format version 6.
     pub delays: bool,
 }
 

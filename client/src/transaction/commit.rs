@@ -14,7 +14,8 @@ use crate::transaction::{Committed, Placed, Skipped, Transaction};
 
 /// The error detail that marks an unmet [`Transaction::require_length_below`].
 pub(crate) const LENGTH_BELOW: (&str, &str) = ("condition", "length_below");
-/// The error detail that marks a transaction which exceeds a queue's limit by itself.
+/// The error detail for a transaction that is too large for a queue's limit even when the queue is
+/// empty.
 pub(crate) const NEVER_FITS: (&str, &str) = ("fits", "never");
 
 impl Transaction {
@@ -42,8 +43,9 @@ impl Transaction {
         Ok(done)
     }
 
-    /// Whether the transaction has parts that an older server would silently ignore. A workflow
-    /// journal record needs no check, because such a server has no workflow runs.
+    /// Whether the transaction has parts that an older server would silently ignore. A transaction
+    /// with a workflow journal record needs no check: it comes from a run, and an older server has
+    /// no runs.
     fn needs_version_7(&self) -> bool {
         let parts = &self.parts;
         !parts.joins.is_empty() || self.concerns_runs() && parts.record.is_none()
@@ -96,9 +98,9 @@ impl Transaction {
         let commands = parts.addresses.iter().filter(|it| is_command(it)).count();
         let only_removes = publish.len() == commands && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
-        // A producer session needs the `publish` permission. Settles, cancels, journal records and
-        // removals of parked messages take effect only once, and a repeated resume is harmless, so
-        // these are safe without one.
+        // Some transactions may be sent without the deduplicating producer session, which needs the
+        // `publish` permission. Settles, cancels, journal records and removals of parked messages
+        // take effect only once anyway. A repeated resume is harmless.
         let without_session = || Box::pin(self.core.calls.write(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
@@ -143,8 +145,8 @@ pub(crate) fn results_from_wire(done: v1::TransactResponse) -> (Committed, Skipp
     )
 }
 
-/// The server identifies a failed requirement by index, so add the key to the message. Also adds
-/// the details that classify backpressure.
+/// Adds the key of a failed requirement to the error message, because the server reports only the
+/// requirement's index. Also adds the details that classify backpressure.
 fn add_error_details(error: Error, require: &[v1::Require]) -> Error {
     let Error::Refused(mut refusal) = error else {
         return error;

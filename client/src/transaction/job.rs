@@ -28,7 +28,7 @@ impl JobLease {
 }
 
 impl<T> Delivery<T> {
-    /// Whether a transaction has acknowledged it.
+    /// Whether a transaction has acknowledged this delivery.
     #[doc(hidden)]
     pub fn is_committed(&self) -> bool {
         self.pending_ack().is_committed()

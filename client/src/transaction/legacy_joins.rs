@@ -39,7 +39,7 @@ struct Continuation {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Record {
-    /// `done` has a bit for each child, in Base64.
+    /// The state of a fan-in. `done` is a Base64 bitmap with one bit per child.
     FanIn {
         of: u32,
         remaining: u32,
@@ -149,8 +149,8 @@ impl Transaction {
     }
 
     /// Makes sure that no fan-in or event gets a second KV record. New records are created only in
-    /// partition 0, and a transaction with just one such operation moves to the partition that has
-    /// its record.
+    /// partition 0. If a record belongs to another partition, the transaction moves there. It can
+    /// move only if that operation is its sole part and is not a wait.
     async fn move_to_record_partition(&mut self) -> Result<(), Error> {
         let here = self.core.calls.bound_partition().unwrap_or(0);
         for join in self.parts.joins.clone() {
@@ -177,7 +177,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The first partition after 0 that has this key.
+    /// Searches the partitions other than 0 for this KV key, and returns the first that has it.
     async fn find_record(&self, key: &str) -> Result<Option<u32>, Error> {
         for partition in 1..PARTITIONS_MAX {
             match Kv::new(self.core.partition(partition).calls.clone())
@@ -186,7 +186,8 @@ impl Transaction {
             {
                 Ok(Some(_)) => return Ok(Some(partition)),
                 Ok(None) => {}
-                // The namespace has no more partitions, or the cluster knows none.
+                // Stop searching: the namespace has no more partitions, or the cluster does not
+                // support them.
                 Err(Error::Refused(refusal)) if !refusal.retry => break,
                 Err(error) => return Err(error),
             }

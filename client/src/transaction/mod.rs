@@ -43,9 +43,9 @@ pub(crate) use workflow::locate_receiver;
 ///
 /// A transaction with a delivery of a partitioned queue runs in that delivery's partition. It may
 /// publish to any partition; those messages arrive exactly once, after the commit, and their
-/// receipts have position 0. It fails with `CROSS_PARTITION` if it has leases of two partitions. It
-/// also does if it has KV writes, requirements or cancels and its client is not bound to that
-/// partition; see `Job::local`.
+/// receipts have position 0. It fails with `CROSS_PARTITION` if it has leases of two partitions. KV
+/// writes, requirements and cancels fail in the same way, unless the client is bound to the
+/// delivery's partition; see `Job::local`.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Delivery, Error};
@@ -72,10 +72,11 @@ pub struct Transaction {
     pub(crate) leases: Leases,
     /// The first value that could not be encoded.
     pub(crate) build_error: Option<Error>,
-    /// Set on drop if the transaction has changes, so that its job can detect a forgotten
-    /// transaction.
+    /// A flag shared with the job. Dropping the transaction sets it if there are changes, so that
+    /// the job can detect that its handler forgot to commit.
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
-    /// The leases that an explicit commit requires.
+    /// The leases of the jobs that created this transaction. If a handler calls `commit` itself,
+    /// the commit fails unless they are still held.
     pub(crate) jobs: Vec<JobLease>,
     /// Signals whose target run's partition must be looked up before the commit.
     unlocated: Vec<workflow::Unlocated>,
@@ -191,9 +192,9 @@ impl Transaction {
         }
     }
 
-    /// Drops the transaction on purpose. A handler that just drops a
-    /// [`Job::transaction`](crate::Job) with steps fails its message, because it probably forgot to
-    /// return it.
+    /// Drops the transaction on purpose. Without this call, dropping a non-empty
+    /// [`Job::transaction`](crate::Job) fails the job's message. The worker assumes that the
+    /// handler forgot to return the transaction.
     pub fn abandon(mut self) {
         self.forgotten = None;
     }
@@ -236,7 +237,7 @@ impl Transaction {
         )
     }
 
-    /// Whether it acknowledges this message.
+    /// Whether the transaction already acknowledges this delivery.
     pub(crate) fn acks<T>(&self, delivery: &Delivery<T>) -> bool {
         let is_settled = self
             .parts
@@ -248,9 +249,9 @@ impl Transaction {
         self.leases.admits(delivery) && is_settled || self.parts.record.is_some()
     }
 
-    /// Acknowledges a message with a JSON result of at most 64 KiB, which its
-    /// [`MessageStatus`](crate::MessageStatus) shows. The result is ignored if the message has no
-    /// id, or its subscription keeps no statuses.
+    /// Acknowledges a message with a JSON result of at most 64 KiB. The result appears in the
+    /// message's [`MessageStatus`](crate::MessageStatus). The result is ignored if the message has
+    /// no id, or its subscription keeps no statuses.
     pub fn ack_with_result<T>(self, delivery: &Delivery<T>, result: &impl Serialize) -> Self {
         let mut all = if self.acks(delivery) {
             self
@@ -306,8 +307,8 @@ impl Transaction {
     }
 
     /// Publishes through an [exchange](super::Topology). The routing keys are the message's
-    /// `quorate-routing-key` headers, or else its subject. If `exchange` is empty, they name
-    /// queues.
+    /// `quorate-routing-key` headers, or else its subject. If `exchange` is empty, the routing keys
+    /// are queue names.
     pub fn publish_via(
         self,
         exchange: &str,
@@ -416,8 +417,8 @@ impl Transaction {
 
     fn cancel_one(mut self, queue: &str, message: Which, if_delayed: bool) -> Self {
         let (position, id) = message.into_position_and_id();
-        // The server applies cancels before event operations, so a transaction cannot cancel the
-        // message of an event that it also waits for or signals.
+        // The server applies cancels before event operations. A transaction that waits for or
+        // signals an event therefore cannot also cancel that event's message.
         if let Some(step) = self
             .parts
             .joins
@@ -442,9 +443,9 @@ impl Transaction {
     }
 
     /// Removes a parked message from a subscription; an empty name means `default`. Messages that
-    /// it blocked, including those parked with its key, become deliverable. The transaction fails
-    /// if the message is not parked, or is parked only because of its key. To move many, use
-    /// [`Client::move_parked`](crate::Client::move_parked).
+    /// waited behind it become deliverable, including those parked only because they share its key.
+    /// The transaction fails if the message is not parked, or is parked only because of its key. To
+    /// move many, use [`Client::move_parked`](crate::Client::move_parked).
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error, Message};
@@ -577,7 +578,8 @@ impl Transaction {
         self
     }
 
-    /// For the nodes' gateways: waits for a partition that is down or full only until `cutoff`.
+    /// Stops waiting at `cutoff` for messages to be relayed to a partition that is down or full.
+    /// For the nodes' protocol gateways.
     #[doc(hidden)]
     pub fn wait_for_blocked_arrival(
         mut self,
@@ -601,8 +603,9 @@ impl Transaction {
         Ok(results_from_wire(Box::pin(self.commit_for_jobs()).await?).0)
     }
 
-    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also
-    /// succeeds if messages are still in transit to another partition at the timeout.
+    /// Commits, skipping the messages of [`Transaction::publish_via`] that cannot be stored, as far
+    /// as `tolerance` allows. It also succeeds if messages are still being relayed to another
+    /// partition at the timeout.
     ///
     /// # Errors
     /// As for [`Transaction::commit`].

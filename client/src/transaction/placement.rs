@@ -14,7 +14,8 @@ use crate::partitioned::cross_partition_error;
 pub(crate) struct Leases {
     count: usize,
     partition: Option<u32>,
-    /// The partition of a delivery that differs from the first. Committing is then an error.
+    /// A second partition, if the deliveries are not all from the same one. Committing is then an
+    /// error.
     other: Option<u32>,
     /// Whether any delivery is from a partitioned queue.
     is_partitioned: bool,
@@ -87,7 +88,7 @@ impl Transaction {
     }
 
     /// Binds the transaction to partition 0 if its leases were taken before their queue got
-    /// partitions. Returns whether it is to be sent again.
+    /// partitions. Returns whether to resend the transaction.
     pub(super) fn rebind_after_repartition(&mut self, error: &Error) -> bool {
         let (Error::Refused(refusal), Some(partitions)) = (error, error.partitions()) else {
             return false;
@@ -102,9 +103,9 @@ impl Transaction {
         self.acks
             .iter()
             .for_each(|ack| ack.report_partition_count(queue, partitions));
-        // A fan-in or event operation is repeated only if the partitioned queue is the one being
-        // settled: before format version 7, a signal cancels a timeout message that may be in any
-        // partition.
+        // Resend a fan-in or event operation only if the transaction settles a message of the
+        // partitioned queue. Before format version 7, a signal cancels a timeout message, and that
+        // message may be in any partition.
         let repeats =
             self.parts.joins.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);
         if repeats {

@@ -53,8 +53,8 @@ impl Transaction {
         self.leases.add(delivery);
         self.jobs.clear();
         self.parts.record = Some(Box::new(record));
-        // Do not wait for relays: a workflow's steps keep their order anyway, and a full queue must
-        // not hold up the worker.
+        // Do not wait for messages to reach other partitions. A workflow's steps keep their order
+        // anyway, and a full queue must not hold up the worker.
         self.without_waiting_for_arrival()
     }
 
@@ -70,7 +70,7 @@ impl Transaction {
         self.push(queue, Ok(message.value), content_type, message.meta)
     }
 
-    /// Adds a signal. The commit finds the partition of its run.
+    /// Adds a signal for a workflow run. The run's partition is looked up at commit time.
     pub(crate) fn push_signal(
         mut self,
         workflow: &str,
@@ -161,8 +161,9 @@ impl Transaction {
         if let Some((meta, ..)) = starts.find(|(meta, ..)| meta.id == signal.run.id) {
             return Ok(destination(&meta, partitions.max(1)).unwrap_or(0));
         }
-        // No lookup is needed if the commit runs in the workflow run's partition, because it then
-        // refuses a bad signal itself. A relayed signal would be refused only after the commit.
+        // Skip the lookup if the commit runs in the workflow run's partition: the commit itself
+        // then refuses a bad signal. A signal relayed to another partition would be refused only
+        // after the commit.
         let own = self.core.calls.bound_partition().unwrap_or(0);
         let certain = signal.run.known_partition(partitions);
         if certain == Some(own) || certain.is_some() && self.has_only_one_signal() {
@@ -173,8 +174,8 @@ impl Transaction {
         if certain.is_none() && may_wait {
             return Ok(found.await?.unwrap_or(0));
         }
-        // Limit the lookup, so that a partition that is down holds up neither a worker nor a commit
-        // that could relay the signal.
+        // Time out the lookup. A partition that is down must not block a worker, nor a commit that
+        // could go ahead and relay the signal later.
         match timeout(LOCATE_TIMEOUT, found).await {
             Ok(Ok(found)) => Ok(found.unwrap_or(0)),
             Ok(Err(error)) if !error.is_no_leader() && !error.is_out_of_time() => Err(error),
@@ -198,7 +199,8 @@ impl Transaction {
     }
 }
 
-/// The error that makes a worker postpone its message and continue with others.
+/// The error for a signal whose run cannot be located. It uses `QUEUE_FULL`, so that a worker
+/// treats it as backpressure: the worker postpones this message and continues with others.
 fn run_unreachable_error(workflow: &str, run: &RunId) -> Error {
     Error::Refused(Refusal {
         reason: Reason::QueueFull,
@@ -230,8 +232,9 @@ pub(crate) fn locate_receiver<'a>(
     })
 }
 
-/// Sends a signal directly to a finished workflow run, which accepts it only as a duplicate and
-/// stores nothing. If it were relayed, a refusal would go unnoticed.
+/// Checks whether a finished workflow run already has the signal `signal_id`, by sending the signal
+/// to it. A finished run accepts only duplicates, and stores nothing. The signal goes directly to
+/// the run's partition, because the refusal of a relayed signal would go unnoticed.
 async fn confirm_duplicate_signal(
     core: &Core,
     workflow: &str,

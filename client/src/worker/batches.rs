@@ -175,8 +175,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Waits for the first message of a batch. Those of a stalled partition stay in the buffer
-    /// meanwhile.
+    /// Waits for the first message of a batch. Meanwhile, it renews the leases of prefetched
+    /// messages, which may be waiting behind a stalled commit.
     async fn next_batch_start(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
         while !self.background.is_empty() {
             self.consumer.extend_untaken();
@@ -291,13 +291,14 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 await_cancelled(vec![ending], self.grace()).await;
             }
         }
-        // Wait for the settle, so that messages revoked with this one are known to be lost and are
-        // not started.
+        // Wait for the settle. It may revoke later messages of the batch, and those must be marked
+        // as lost before their handlers would start.
         self.log_failures(self.consumer.settled().await.unwrap_or_default());
         Some(())
     }
 
-    /// Calls the handler with the whole batch. Returns why it must be handled again, if it must.
+    /// Calls the handler with the whole batch. If the batch must be handled again, returns the
+    /// reason.
     async fn handle_batch<H, F>(
         &self,
         batch: &[Arc<Delivery<T>>],
@@ -368,8 +369,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
 /// Shares one linger period among the partitions, since each batch comes from only one of them.
 struct Linger {
     time: Duration,
-    /// The partitions that have had a batch since the last linger; empty if that linger filled a
-    /// batch.
+    /// The partitions that have had a batch since the worker last lingered. Empty if the batch
+    /// filled up during that linger.
     served: BTreeSet<u32>,
 }
 
@@ -403,9 +404,11 @@ async fn renewing_leases<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<O
     }
 }
 
-/// Releases messages, which are handled one at a time if they return to this worker.
+/// Releases a batch's messages. If they are redelivered to this worker, it handles them one at a
+/// time.
 fn release<T>(reruns: &Reruns, batch: &[Arc<Delivery<T>>]) {
-    // Release in reverse order, or releasing one would revoke those behind it.
+    // Release in reverse order. Releasing an earlier message first would revoke the leases behind
+    // it.
     for delivery in batch.iter().rev().filter(|delivery| !delivery.is_lost()) {
         reruns.release(delivery, Conflicts::default());
     }

@@ -88,8 +88,8 @@ impl<T> Handling<T> {
         delivery.settle_shared(Outcome::release());
     }
 
-    /// Commits, retrying while there is backpressure. Returns the error, unless it succeeded or the
-    /// lease is lost.
+    /// Commits, retrying while there is backpressure. Returns the error, or `None` if the commit
+    /// succeeded or the lease was lost.
     async fn commit_with_backoff(&self, transaction: Transaction) -> Option<Error> {
         let delivery = &self.message.delivery;
         let mut acked = with_acks(transaction, std::slice::from_ref(delivery));
@@ -136,8 +136,8 @@ impl<T> Handling<T> {
         }
         if error.is_no_leader() || error.is_out_of_time() {
             tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
-            // If the transaction was applied, the lease has ended and the release is rejected.
-            // Otherwise no attempt should be counted.
+            // The outcome is unknown, so release the message without counting an attempt. If the
+            // transaction was applied, the lease has ended and the server rejects the release.
             delivery.settle_shared(Outcome::release());
             return None;
         }
@@ -146,8 +146,8 @@ impl<T> Handling<T> {
         None
     }
 
-    /// Commits once. Renews the lease meanwhile if that may be slow: a fan-in may take many rounds,
-    /// and a partition may wait for another.
+    /// Makes one commit attempt, and renews the lease meanwhile if the commit may be slow. A fan-in
+    /// may need many round trips, and a partition may have to wait for another partition.
     async fn try_commit(&self, transaction: &mut Transaction) -> Result<(), Error> {
         let may_take_long =
             !transaction.parts.joins.is_empty() || self.message.delivery.partition().is_some();
@@ -188,8 +188,8 @@ impl<T> Handling<T> {
             delivery.settle_shared(Outcome::snooze(SNOOZE));
             return None;
         }
-        // After a stalled commit, release the message instead of rerunning it, because another
-        // message may have taken its handler slot.
+        // After a stalled commit, release the message instead of rerunning the handler. Another
+        // message may have taken over the concurrency slot during the stall.
         if has_stalled {
             self.reruns.release(
                 delivery,
@@ -232,8 +232,8 @@ impl<T> Handling<T> {
     }
 }
 
-/// Adds the acknowledgements that a handler's transaction lacks. Its commit does not wait for
-/// relays.
+/// Adds the acknowledgements that a handler's transaction lacks. The commit will not wait for
+/// messages to reach other partitions.
 pub(super) fn with_acks<T>(
     mut transaction: Transaction,
     batch: &[Arc<Delivery<T>>],
@@ -247,8 +247,8 @@ pub(super) fn with_acks<T>(
     transaction
 }
 
-/// Warns if a fan-in or event operation came after its timeout, since a handler that returns its
-/// transaction cannot read the outcomes.
+/// Warns if a fan-in or event operation came after its timeout. A handler that returns its
+/// transaction never sees the commit's outcomes, so it could not notice this itself.
 pub(super) fn warn_if_late(done: &v1::TransactResponse) {
     if done
         .outcomes()
@@ -279,8 +279,8 @@ fn is_stale_lease(error: &Error) -> bool {
     }
 }
 
-/// Whether the error says that one fan-in or event has too many operations in transit. Unlike a
-/// full queue, that must not stop other messages.
+/// Whether the error says that too many operations of one fan-in or event are waiting to be
+/// relayed. Unlike a full queue, this must not stop the worker's other messages.
 fn is_join_backpressure(error: &Error) -> bool {
     matches!(error, Error::Refused(refusal) if refusal.details.get("what") == Some("steps in transit"))
 }

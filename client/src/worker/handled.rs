@@ -18,8 +18,9 @@ use crate::transaction::{LENGTH_BELOW, NEVER_FITS, Transaction};
 ///
 /// After a transaction conflict or without a leader, the handler runs again and no attempt is
 /// counted. A conflict that repeats although nothing changed is a failure.
-/// [Backpressure](Error::is_backpressure) waits. This includes an `Err` that holds such an
-/// [`Error`], directly or as a `Box<dyn std::error::Error>` with or without `Send + Sync`.
+/// [Backpressure](Error::is_backpressure) delays the message without counting an attempt. The same
+/// rules apply to an `Err` that holds such an [`Error`], directly or as a
+/// `Box<dyn std::error::Error>` with or without `Send + Sync`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -100,7 +101,7 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
     fn from(result: Result<T, E>) -> Self {
         match result {
             Ok(handled) => handled.into(),
-            // The alternate format of some errors includes their causes.
+            // Use `{:#}`, because some error types include their causes only in that format.
             Err(error) => {
                 let description = format!("{error:#}");
                 let transient =

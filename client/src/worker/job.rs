@@ -34,16 +34,16 @@ pub struct Job<T> {
     delivery: Arc<Delivery<T>>,
     core: Core,
     forgotten: Arc<AtomicBool>,
-    /// Signals the handler's exit by being dropped: when the handler returns, or else with the
-    /// job's last clone.
+    /// Dropping this sender signals that the handler has exited. It is dropped when the handler
+    /// returns or, for a cancelled handler, with the job's last clone.
     running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
     /// The handler's concurrency slot. Set only for a run of a partitioned workflow, while its
     /// handler runs.
     slot: Weak<Slot>,
 }
 
-/// Resolves when a handler has ended. A cancelled handler may continue on another thread, for as
-/// long as that holds the job.
+/// Resolves when a handler has ended. A cancelled handler may continue on another thread, and
+/// counts as running while that thread holds the job.
 pub(crate) struct HandlerExit(oneshot::Receiver<()>);
 
 impl HandlerExit {
@@ -72,8 +72,8 @@ impl<T> Job<T> {
         )
     }
 
-    /// Marks the handler as finished. If it dropped one of this job's transactions unused, turns
-    /// its acknowledgement into a failure.
+    /// Marks the handler as finished. If the handler dropped one of this job's transactions without
+    /// committing it, an acknowledgement becomes a failure.
     pub(super) fn on_handler_return(&self, handled: Handled) -> Handled {
         self.running.lock().take();
         match handled {
@@ -110,9 +110,9 @@ impl<T> Job<T> {
             .await
     }
 
-    /// Starts building a transaction. If the handler returns it, it commits together with this
-    /// message's acknowledgement. If the handler commits it itself, it requires the message's
-    /// lease.
+    /// Starts building a transaction. A transaction that the handler returns commits together with
+    /// this message's acknowledgement. One that the handler commits itself succeeds only while the
+    /// message's lease is held.
     pub fn transaction(&self) -> Transaction {
         let mut transaction = Transaction::new(self.core.clone()).of_job(&self.delivery);
         transaction.forgotten = Some(self.forgotten.clone());

@@ -37,8 +37,8 @@ use run::Run;
 
 /// Maximum concurrent handlers.
 const CONCURRENCY_MAX: usize = 32_768;
-/// A worker that is stopped while it attaches waits this long, so that it can detach or report a
-/// refusal.
+/// How long a worker keeps waiting for a pending attach after it is told to stop. The wait lets it
+/// detach cleanly, or report a refused attach.
 const ATTACH_GRACE: Duration = Duration::from_secs(2);
 
 /// Processes a subscription's messages: [`Worker::run`] calls a handler for each one.
@@ -306,7 +306,7 @@ pub struct Working {
 }
 
 impl Working {
-    /// Spawns a worker. `run` gets the future that resolves when it is to stop.
+    /// Spawns a worker. `run` receives a future that resolves when the worker should stop.
     pub(crate) fn spawn<F>(run: impl FnOnce(oneshot::Receiver<()>) -> F) -> Self
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
@@ -328,8 +328,8 @@ impl Working {
         self.task.await.unwrap_or(Err(Error::Closed("worker")))
     }
 
-    /// Whether the worker has exited on its own because of an error, which [`Working::stop`]
-    /// returns.
+    /// Whether the worker has exited on its own because of an error. [`Working::stop`] returns that
+    /// error.
     pub fn is_over(&self) -> bool {
         self.task.is_finished()
     }

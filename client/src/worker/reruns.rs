@@ -1,8 +1,8 @@
 //! Makes every rerun of a handler count against the rate limits.
 //!
-//! The worker's own limit is enforced locally. The subscription's limit counts leases, so under
-//! that limit a message is released and leased again for each rerun. Its conflict history is kept
-//! here meanwhile.
+//! The worker's own limit is enforced locally. The subscription's limit counts leases. If the
+//! subscription has a limit, each rerun therefore releases the message and leases it again. The
+//! message's conflict history is kept here meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::subscriptions::Subscriptions;
 /// How long the worker caches whether the subscription has a rate limit.
 const LIMIT_KNOWN_FOR: Duration = Duration::from_secs(5);
 const LIMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum records of released messages. If another worker gets the message, its record stays until
-/// it is evicted.
+/// Maximum number of released messages whose conflict history is kept. If another worker gets a
+/// message, its history stays here until it is evicted.
 const RELEASED_MAX: usize = 4096;
 
 /// The conflicts and transient errors that made a handler rerun within one attempt.
@@ -80,7 +80,8 @@ impl Reruns {
         known.0
     }
 
-    /// Releases a message for its rerun.
+    /// Releases a message so that its handler reruns under a new lease. Keeps its conflict history
+    /// for that rerun.
     pub(super) fn release<T>(&self, delivery: &Delivery<T>, conflicts: Conflicts) {
         let mut released = self.released.lock();
         if released.len() == RELEASED_MAX {

@@ -19,7 +19,8 @@ pub enum OnUndecodable {
     /// Retries the message with the decoding error as the reason, so that another worker can try to
     /// decode it.
     Retry,
-    /// Acknowledges the message, which discards it. The step of a workflow is parked instead.
+    /// Acknowledges the message, which discards it. A message that is a workflow step is parked
+    /// instead.
     Discard,
 }
 

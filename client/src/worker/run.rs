@@ -78,8 +78,8 @@ pub(super) struct Run<T, C> {
 struct Running<T> {
     tasks: JoinSet<Option<WorkItem<T>>>,
     occupied: HashMap<Id, (Lane, HandlerExit)>,
-    /// One task per cancelled handler, which unblocks its key once it has ended or the grace period
-    /// is over.
+    /// One task per cancelled handler. The task unblocks the handler's key once the handler has
+    /// ended or the grace period is over.
     cancelled: JoinSet<()>,
     grace: Duration,
 }
@@ -88,8 +88,8 @@ struct Running<T> {
 type Ended<T> = Result<(Id, Option<WorkItem<T>>), JoinError>;
 
 impl<T> Running<T> {
-    /// Cleans up after a handler task. If the handler must run again, returns its message and the
-    /// lane that keeps later messages blocked.
+    /// Cleans up after a handler task. If the handler must run again, returns its message and its
+    /// `Lane`. The `Lane` keeps later messages in the same order blocked.
     fn on_task_end(&mut self, ended: Ended<T>) -> Option<(WorkItem<T>, Option<Lane>)> {
         let (id, again) = ended.unwrap_or_else(|error| (error.id(), None));
         let occupied = self.occupied.remove(&id);
@@ -193,8 +193,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Returns the delivery, if `next` is one. Settles undecodable messages, logs transient errors
-    /// and returns fatal ones.
+    /// Extracts the delivery from the consumer's result, if there is one. Settles undecodable
+    /// messages, logs transient errors and returns fatal ones.
     pub(super) fn triage(
         &self,
         next: Option<Result<Delivery<T>, ReceiveError>>,
@@ -320,7 +320,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let outcome = match self.rules.on_undecodable {
             OnUndecodable::Park => Outcome::park(broken.reason()),
             OnUndecodable::Retry => Outcome::retry().because(broken.reason()),
-            // An acknowledgement would tell a workflow that its step has succeeded.
+            // Park a workflow step instead of discarding it. An acknowledgement would tell the
+            // workflow that the step succeeded.
             OnUndecodable::Discard if broken.is_step() => Outcome::park(broken.reason()),
             OnUndecodable::Discard => Outcome::Ack,
         };
@@ -359,8 +360,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         // Keep renewing the buffered messages that wait behind a stalled commit or a running
         // handler.
         self.consumer.renewing_prefetched(handlers).await;
-        // Release any messages that arrived meanwhile, because detaching would mark workflow runs
-        // among them as interrupted.
+        // Release any messages that arrived meanwhile. If they are workflow runs, detaching without
+        // a release would mark them as interrupted.
         self.consumer.release_untaken();
         if ended.is_ok() {
             let _ = self.consumer.settled().await; // `detach` reports a closed consumer

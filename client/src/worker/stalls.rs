@@ -1,8 +1,8 @@
 //! Keeps a partition that is full or down from occupying all of a worker's handlers.
 //!
 //! A message whose commit is slow lends its handler slot to the other partitions. It keeps its
-//! lease and its key, and still counts towards the concurrency in its own partition, whose local
-//! keys it may be about to write.
+//! lease, and still blocks its key. It also still counts towards the concurrency in its own
+//! partition, because it may be about to write that partition's KV keys.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -48,8 +48,8 @@ impl Stalls {
         self.count.subscribe()
     }
 
-    /// Awaits the commit of these messages. If it was slow, also returns a `Stall`, which the
-    /// caller drops once they are settled.
+    /// Awaits the commit of a batch. If the commit was slow, also returns a `Stall` guard. Drop the
+    /// guard once the messages are settled.
     pub(super) async fn await_tracking_stall<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
@@ -59,8 +59,8 @@ impl Stalls {
             .await
     }
 
-    /// Like [`Self::await_tracking_stall`], for a request that may wait for `expected` without
-    /// being stalled.
+    /// Like [`Self::await_tracking_stall`], but the request gets an extra `expected` before it
+    /// counts as stalled. Calls `on_stall` if it does stall.
     async fn await_tracking_stall_after<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
@@ -137,7 +137,8 @@ pub(super) struct Background(Mutex<JoinSet<()>>);
 
 impl Background {
     /// Returns the result of `work`, or `None` if it stalls and continues in the background.
-    /// Nothing else may use `stalls`.
+    /// `stalls` must not be shared with other work, because any stall that it counts is attributed
+    /// to `work`.
     pub(super) async fn unless_stalled<F>(
         &self,
         stalls: &Stalls,

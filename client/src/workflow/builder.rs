@@ -102,8 +102,8 @@ impl<K, A, O> StepBuilder<K, A, O> {
         self
     }
 
-    /// Calls this function with the same argument if the step succeeds, and the run then fails
-    /// or is cancelled.
+    /// Registers `function` as the step's undo. If the step succeeds and the run later fails or is
+    /// cancelled, `function` is called with the step's argument.
     pub fn undo<U, E, F>(mut self, function: impl Fn(A) -> F + Send + Sync + 'static) -> Self
     where
         A: Clone + Send + Sync + 'static,
@@ -170,12 +170,12 @@ impl<A, O> StepBuilder<Queued, A, O> {
         self.with_step(|step| step.name = name.into())
     }
 
-    /// Sets the id of the message or the child. Default: the step's id.
+    /// Sets the id of the step's message or child run. Default: the step's id.
     pub fn id(self, id: impl Into<String>) -> Self {
         self.with_call(|call| call.message.meta.id = id.into())
     }
 
-    /// Sets the key of the message or the child.
+    /// Sets the key of the step's message or child run.
     pub fn key(self, key: impl Into<Bytes>) -> Self {
         self.with_call(|call| call.message.meta.key = key.into())
     }

@@ -6,8 +6,8 @@ use crate::error::Error;
 
 /// A failure that no retry can cure, such as a declined card.
 ///
-/// Returned by a step, it fails the step at once. Returned by a workflow, it fails the run, whose
-/// steps are undone first.
+/// If a step returns it, the step fails at once. If a workflow returns it, the run undoes its steps
+/// and then fails.
 ///
 /// ```
 /// use quorate_client::Fail;
@@ -30,8 +30,8 @@ impl Fail {
     }
 }
 
-/// An error in a workflow's code. If the code returns any but [`RunError::Bug`], the run's steps
-/// are undone, and it ends.
+/// An error in a workflow's code. If the code returns any error other than [`RunError::Bug`], the
+/// run undoes its steps and ends.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -52,7 +52,7 @@ pub enum RunError {
     /// A step or a child has failed for good.
     #[error("{step} failed: {error}")]
     StepFailed {
-        /// Its name with its occurrence, such as `bank#1`.
+        /// The step's name and occurrence number, such as `bank#1`.
         step: String,
         /// Its last error.
         error: String,

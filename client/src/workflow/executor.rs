@@ -61,8 +61,8 @@ impl Wake for Woken {
     }
 }
 
-/// The future of the workflow's code. Only operation results wake it, so it behaves the same in
-/// each replay.
+/// The future of the workflow's code. Only the results of operations wake it, so the code behaves
+/// the same in each replay.
 struct Task {
     future: Option<BoxFuture<'static, Ending>>,
     woken: Arc<Woken>,
@@ -117,7 +117,7 @@ pub(super) async fn drive(run: &Run, code: &Code) {
     task.run_until_blocked(run);
     let mut steps = FuturesUnordered::new();
     loop {
-        // A long replay must let the worker renew its lease.
+        // Yield regularly, so that the worker can renew the run's lease during a long replay.
         tokio::task::coop::consume_budget().await;
         let mut next = pin!(execution.next());
         let event = loop {

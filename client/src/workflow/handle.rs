@@ -209,8 +209,8 @@ impl<I, O> Workflow<I, O> {
         Ok(())
     }
 
-    /// Starts a run. The message's id names it, or else it gets a random one. While the workflow
-    /// keeps a run with this id and key, the call starts nothing.
+    /// Starts a run. The run's id is the message's id, or a random one if the message has none.
+    /// While the workflow keeps a run with this id and key, the call starts nothing.
     ///
     /// # Errors
     /// [`Error::Encode`] if the input exceeds 1 MiB; otherwise as for [`Transaction::commit`].
@@ -246,7 +246,8 @@ impl<I, O> Workflow<I, O> {
         Ok(Message { value, meta })
     }
 
-    /// Publishes in the run's own partition, because only that one can report a duplicate.
+    /// Publishes the message that starts a run, and returns whether it was a duplicate. It goes
+    /// directly to the run's partition, because no other partition can detect a duplicate.
     async fn publish(&self, message: &Message<Bytes>) -> Result<bool, Error> {
         self.ensure().await?;
         let core = match self.core.counts().get(&self.core.calls, &self.name).await? {
@@ -263,8 +264,8 @@ impl<I, O> Workflow<I, O> {
         Ok(committed.receipts().any(|receipt| receipt.duplicate))
     }
 
-    /// Sends a signal, which the run keeps until it waits for that event. Returns false if the run
-    /// already has a signal with the same id.
+    /// Sends a signal to a run. The signal is buffered until the run waits for its event. Returns
+    /// false if the run already has a signal with the same id.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_RUN`, `RUN_FINISHED`, `JOURNAL_FULL` or
@@ -350,8 +351,8 @@ impl<I, O> Workflow<I, O> {
             .map(drop)
     }
 
-    /// Like [`Workflow::resume`], and publishes the messages of its open steps again. Use it after
-    /// a restore has lost them; otherwise a step may be served twice.
+    /// Like [`Workflow::resume`], and publishes the messages of its open steps again. Use it only
+    /// after a restore has lost those messages. If they still exist, a step may be processed twice.
     ///
     /// # Errors
     /// Same as [`Workflow::cancel`].

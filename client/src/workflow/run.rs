@@ -101,7 +101,7 @@ impl Run {
     }
 
     /// Calls a function of this worker, and records its result. The function runs at least once; it
-    /// is retried after an error unless that is a [`Fail`](crate::Fail).
+    /// is retried after any error other than a [`Fail`](crate::Fail).
     pub fn step<A, O, E, F>(
         &self,
         name: &str,
@@ -120,8 +120,8 @@ impl Run {
         LocalStep::new(self, Ok(step), argument)
     }
 
-    /// Publishes a message, and waits until any consumer of the queue has acknowledged it. The
-    /// step is named after the queue, whose limits and retries apply.
+    /// Publishes a message, and waits until any consumer of the queue has acknowledged it. The step
+    /// is named after the queue. The queue's limits and retry settings apply.
     pub fn call<T: Clone, C: Codec<T>>(
         &self,
         queue: &Queue<T, C>,
@@ -132,8 +132,8 @@ impl Run {
         QueueStep::new(self, step, value)
     }
 
-    /// Starts a run of a workflow, and waits for its result. It is cancelled if this run fails or
-    /// is cancelled.
+    /// Starts a child run of a workflow, and waits for its result. The child is cancelled if this
+    /// run fails or is cancelled.
     pub fn child<I: Clone + Serialize + DeserializeOwned, O>(
         &self,
         workflow: &Workflow<I, O>,
@@ -166,7 +166,7 @@ impl Run {
             .map(drop)
     }
 
-    /// Waits for the next signal of an event, which may have come earlier.
+    /// Waits for the next signal of an event. A signal that arrived before this call also counts.
     ///
     /// # Errors
     /// [`RunError::EventTimeout`], [`RunError::Cancelled`], or [`RunError::Bug`] if its value is
@@ -193,7 +193,8 @@ impl Run {
     /// Runs branches concurrently, and returns their results in order.
     ///
     /// # Errors
-    /// That of the first failed branch, once all have ended. A [`RunError::Bug`] does not wait.
+    /// The error of the first failed branch, after all branches have ended. A [`RunError::Bug`] is
+    /// returned at once.
     // Boxed, because a type that names the caller's closure keeps the workflow from being `Send`.
     pub fn all<'a, T: Send + 'a, B>(
         &self,
@@ -223,7 +224,8 @@ impl Run {
     /// dropped, but their steps still finish.
     ///
     /// # Errors
-    /// That of the first branch to end; [`RunError::Bug`] if there are none.
+    /// The error of the first branch to end, if it failed; [`RunError::Bug`] if there are no
+    /// branches.
     pub fn any<'a, T: 'a, B>(
         &self,
         branches: impl IntoIterator<Item = B>,
@@ -279,8 +281,8 @@ impl Run {
         accepted.expect("the name of a patch");
     }
 
-    /// Begins the run again with a new input and an empty journal. It keeps its id, its key and its
-    /// unread signals, but no undo. This never returns.
+    /// Restarts the run with a new input and an empty journal. The run keeps its id, its key and
+    /// its unread signals, but forgets its registered undos. This never returns.
     pub fn restart<T, I: Serialize>(&self, input: &I) -> impl Future<Output = T> + use<T, I> {
         let ending = json::encode(input).map_or_else(Ending::Bug, Ending::Restart);
         self.0.execution.end(ending);
@@ -354,8 +356,8 @@ impl Run {
         })
     }
 
-    /// Ends the execution with a bug, and never resolves. The workflow code does not get the error,
-    /// because ignoring it would skip a step or its result.
+    /// Ends the execution with a bug, and never resolves. The error is not returned to the workflow
+    /// code. Code that ignored it would skip a step or lose a step's result.
     fn end_with_bug<T>(&self, problem: String) -> Pending<T> {
         self.0.execution.end(Ending::Bug(problem));
         pending()

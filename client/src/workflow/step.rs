@@ -53,7 +53,8 @@ pub(super) struct Attempt {
 }
 
 impl Step {
-    /// The step that this task executes. A task that the step spawns has none.
+    /// The step that the current task is executing. `None` outside a step, including in tasks that
+    /// a step spawns.
     pub fn current() -> Option<Self> {
         CURRENT.try_with(Self::clone).ok()
     }
@@ -63,7 +64,7 @@ impl Step {
         &self.0.id
     }
 
-    /// Its name with its occurrence, such as `reserve#2`.
+    /// The step's name and occurrence number, such as `reserve#2`.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -73,7 +74,8 @@ impl Step {
         &self.0.run_id
     }
 
-    /// 1, plus the attempts that have failed. An attempt that a crash interrupts is not counted.
+    /// The attempt number: 1 plus the failed attempts. An attempt that a crash interrupts is not
+    /// counted.
     pub fn attempt(&self) -> u32 {
         self.0.attempt
     }
@@ -83,8 +85,9 @@ impl Step {
         self.0.token
     }
 
-    /// Adds to the transaction that commits with the step's journal entry, if the step succeeds.
-    /// Its keys are those of the run's partition. If a requirement fails, the step runs again.
+    /// Adds operations to the step's transaction. If the step succeeds, the transaction commits
+    /// atomically with the step's journal entry. It uses the KV keys of the run's partition. If a
+    /// requirement fails, the step runs again.
     pub fn on_commit(&self, add: impl FnOnce(Transaction) -> Transaction) {
         let earlier = self.0.transaction.lock().take();
         let transaction = add(earlier.unwrap_or_else(|| Transaction::new(self.0.core.clone())));
@@ -119,7 +122,7 @@ where
 }
 
 fn error_to_result(error: impl Display + 'static) -> StepResult {
-    // The alternate format of some errors includes their causes.
+    // Use `{:#}`, because some error types include their causes only in that format.
     let text = format!("{error:#}");
     if downcast::<Fail>(&error).is_some() || matches!(downcast(&error), Some(RunError::Fail(_))) {
         return StepResult::Fail(text);

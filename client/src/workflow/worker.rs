@@ -59,8 +59,8 @@ impl<I, O> Workflow<I, O> {
         }
     }
 
-    /// Replays all unfinished runs with this code, and returns those that it cannot continue. It
-    /// executes no step and changes nothing, so use it before a deployment.
+    /// Replays all unfinished runs with this code, and returns the runs that the code cannot
+    /// continue. It executes no step and changes nothing, so use it before a deployment.
     ///
     /// # Errors
     /// [`Error::Config`] if this handle has no code; otherwise as for [`Workflow::list`].
@@ -118,8 +118,8 @@ impl WorkflowWorker {
         self
     }
 
-    /// See [`Worker::prefetch`]. Default 0, because a prefetched run counts as interrupted if the
-    /// worker dies.
+    /// Sets how many extra runs are leased in advance, like [`Worker::prefetch`]. Default 0,
+    /// because a prefetched run counts as interrupted if the worker dies.
     pub fn prefetch(mut self, runs: u32) -> Self {
         self.worker = self.worker.prefetch(runs);
         self

@@ -1,4 +1,5 @@
-//! Collects the entries of the next record, and handles its refusal.
+//! Collects the entries of a run's next journal record, and handles the server's refusal of that
+//! record.
 //!
 //! A record has at most one part that the server may refuse: the transaction of a step, or messages
 //! for one queue. A refusal therefore always has a known cause.
@@ -14,11 +15,11 @@ use super::state::{Replay, Stage, Step, bounded_error, entry_size, new_entry};
 use crate::error::{Error, Unmet};
 use crate::transaction::Transaction;
 
-/// A journal record takes no more entries once it has this size, so that it still fits in a request
-/// with one more value.
+/// A journal record takes no more entries once it has this size. The limit leaves room in the
+/// request for one more value.
 const RECORD_BYTES: u64 = 2 << 20;
-/// Once this many `Replay::notes` are pending, they get a journal record of their own, so that the
-/// record that ends the lease always has room for the rest.
+/// Once this many entries are pending in `Replay::notes`, they are written in a separate journal
+/// record. The record that ends the lease then always has room for the remaining ones.
 const NOTES_MAX: usize = RECORD_ENTRIES_MAX - 1;
 /// How long a step waits after its queue or its transaction has met backpressure.
 const BACKPRESSURE_DELAY: Duration = Duration::from_secs(2);
@@ -59,8 +60,9 @@ impl Batch {
 impl Replay {
     /// A batch with only the pending `Replay::notes`, and no step results or new operations.
     pub(super) fn notes_batch(&self) -> Batch {
-        // After a bug in the workflow code, keep only patch entries: the fixed code might not
-        // withdraw the same waits, but a patch still explains the steps that ran under it.
+        // After a bug in the workflow code, keep only the entries that record patches. The fixed
+        // code might not withdraw the same waits. A patch entry is still needed, because it shows
+        // which branch the recorded steps took.
         let is_valid =
             |note: &&JournalEntry| self.broken.is_none() || note.kind() == JournalKind::Patched;
         let mut batch = Batch::default();
@@ -141,8 +143,8 @@ impl Replay {
         }
     }
 
-    /// Adds the messages that steps publish, and the cancellations of child runs, for a single
-    /// queue.
+    /// Adds the messages that steps publish, and the cancellations of child runs. All messages of a
+    /// batch go to the same queue; the rest wait for a later batch.
     fn add_messages(&self, batch: &mut Batch) {
         for (id, name, step) in self.steps() {
             let Some(call) = &step.spec.call else {
@@ -221,15 +223,16 @@ impl Replay {
         }
     }
 
-    /// Whether the run has failed or is cancelled, even by a journal entry that is not applied yet.
-    /// A step's refused signal is then dropped, so that the step can be recorded and undone.
+    /// Whether the run has failed or is cancelled. A loaded `Cancel` entry counts even before it is
+    /// applied. In an ending run, a step's refused signal is dropped, so that the step can still be
+    /// recorded and undone.
     pub(super) fn is_ending(&self) -> bool {
         let is_cancel = |entry: &JournalEntry| entry.kind() == JournalKind::Cancel;
         self.is_failing() || self.is_cancelled || self.pending.iter().any(is_cancel)
     }
 
-    /// Handles the batch's refusal. Returns false if neither its transaction nor its messages can
-    /// be the cause.
+    /// Handles the server's refusal of a journal record. Returns false if the cause is neither the
+    /// record's transaction nor its messages.
     pub(super) fn on_refused(&mut self, batch: &Batch, error: &Error) -> bool {
         let text = error.to_string();
         if batch.transaction.is_some() {

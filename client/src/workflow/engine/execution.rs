@@ -24,11 +24,12 @@ use crate::error::{Error, Reason};
 use crate::transaction::Transaction;
 use crate::worker::{Handled, Job};
 
-/// How long a run keeps its lease while waiting for a step's outcome or a deadline. It is at least
-/// as long as the run's replay took, so that replays take at most half of a long run's time.
+/// How long a run keeps its lease while waiting for a step's outcome or a deadline. A run whose
+/// replay took longer than this keeps the lease for its replay time instead. Replays then take at
+/// most half of a long run's time.
 const LINGER: Duration = Duration::from_millis(100);
-/// A run that waits only for signals keeps its lease for a while if its replay took at least this
-/// long.
+/// A replay that takes this long counts as slow. After a slow replay, a run that waits only for
+/// signals keeps its lease for a while, to avoid replaying again.
 const SLOW_REPLAY: Duration = Duration::from_millis(20);
 /// After executing this long, a run suspends as soon as it waits, so that a polling run does not
 /// monopolize its worker.
@@ -140,8 +141,8 @@ impl Execution {
         opened.ok_or(Error::StaleLease { position })
     }
 
-    /// Reads the journal of any run, for a replay that changes nothing. `None` if it has ended, or
-    /// has restarted during the read.
+    /// Reads the journal of any run, for a replay that changes nothing. Returns `None` if the run
+    /// has ended, or has restarted during the read.
     pub(crate) async fn open_for_check(
         core: Core,
         workflow: &str,
@@ -262,7 +263,7 @@ impl Execution {
     }
 
     /// Reports that a wait's signal cannot be decoded. Call it before the workflow code sees the
-    /// error. If the code continues, each replay gets
+    /// error. If the workflow code handles the error and continues, later replays of this wait get
     /// [`Resolution::Skipped`](super::Resolution::Skipped).
     pub fn skip_signal(&self, op: OpId, reason: &str) {
         if self.job.is_some() {
@@ -332,8 +333,9 @@ impl Execution {
             .map(|problem| failure::split(problem).0.into())
     }
 
-    /// Waits for the next event for the host. Call it only while the workflow code is blocked. If
-    /// the future is dropped, the execution must not be used again.
+    /// Waits for the next event for the language layer that runs the workflow code. Call it only
+    /// while the workflow code is blocked. If the future is dropped, the execution must not be used
+    /// again.
     pub async fn next(&self) -> Event {
         if let Some(event) = self.replayed_event() {
             return event;
@@ -492,8 +494,9 @@ impl Execution {
             let Some(target) = committed.as_ref().err().and_then(absent_receiver) else {
                 break committed;
             };
-            // A signal's target cannot receive it. Read new entries: if the run was cancelled
-            // during the step, the signal is dropped instead.
+            // The commit failed because a signal's target cannot receive it. Read new journal
+            // entries to learn whether this run was cancelled during the step. If the run is
+            // ending, drop the signal and retry.
             self.read_new_entries(job, progress, Duration::ZERO).await?;
             if !self.replay.lock().is_ending() || !transaction.remove_signal(target) {
                 break committed;
@@ -569,8 +572,8 @@ impl Execution {
             .map(|until_ms| progress.instant_of(until_ms))
             .filter(|due| *due < limit);
         if due.is_some_and(|due| due <= Instant::now()) {
-            // The deadline has passed locally. Commit a record to learn the cluster time, which
-            // advances only with its log.
+            // The deadline has passed by the local clock. Commit a journal record to learn the
+            // cluster time, because that time advances only with new Raft entries.
             let batch = self.replay.lock().notes_batch();
             return self.commit_batch(job, progress, batch).await;
         }
@@ -653,7 +656,8 @@ fn is_final(error: &Error) -> bool {
     is_uncertain(error) || error.reason() == Some(&Reason::StaleLease)
 }
 
-/// The run or workflow that a refusal says cannot receive a signal.
+/// If the error says that a signal's target cannot receive it, returns that target: a run id or a
+/// workflow name.
 fn absent_receiver(error: &Error) -> Option<&str> {
     let detail = match error.reason()? {
         Reason::RunFinished | Reason::UnknownRun | Reason::JournalFull => "id",

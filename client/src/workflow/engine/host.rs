@@ -21,8 +21,8 @@ const ARGUMENT_BYTES_SHOWN: usize = 256;
 /// Conflicts in a row after which a step is postponed.
 const CONFLICTS_MAX: u32 = 20;
 const CONFLICT_DELAY: Duration = Duration::from_secs(1);
-/// After this many operations are rejected, a cancelled run is assumed to be ignoring the
-/// cancellation in a loop.
+/// Maximum operations that a cancelled run may have rejected. Beyond this, its code is assumed to
+/// be ignoring the cancellation in a loop.
 const REJECTIONS_MAX: u64 = 100;
 
 fn millis(duration: Duration) -> u64 {
@@ -38,7 +38,7 @@ fn check_name(what: &str, name: &str) -> Result<(), Rejection> {
     }
 }
 
-/// The error for a value that is too large for a journal, if it is.
+/// Returns an error message if `value` is too large for a journal.
 pub(super) fn oversize_error(what: &str, value: &Bytes) -> Option<String> {
     let bytes = value.len();
     (bytes > VALUE_BYTES_MAX).then(|| {
@@ -69,8 +69,8 @@ impl Replay {
             Action::Event(_) => check_name("an event", name).map(|()| format!("event {name}"))?,
         };
         if base != "sleep" {
-            // Forget any pending mismatch of a sleep's duration: an inserted sleep can only be
-            // mistaken for a sleep that directly follows it.
+            // A changed sleep duration suggests an inserted sleep only if another sleep directly
+            // follows. This operation is not a sleep, so forget any pending mismatch of a duration.
             self.changed_arguments.remove("sleep");
         }
         let is_undo = undo.is_some();
@@ -228,8 +228,8 @@ impl Replay {
         if let Some(known) = self.patches.get(name) {
             return Ok(*known);
         }
-        // An interrupted worker may have started the next step on the old branch, unless earlier
-        // runs show that the patch was already deployed.
+        // An interrupted worker may have started the next step on the old branch. That is ruled out
+        // if earlier runs show that the patch was already deployed.
         let may_be_old = self.was_interrupted
             && !self.is_live
             && self.earlier_patches.iter().all(|earlier| earlier != name);
@@ -241,8 +241,9 @@ impl Replay {
         Ok(is_new)
     }
 
-    /// Takes the patch's new branch, and fails a run that has taken the old one. The journal entry
-    /// keeps workers that still call `patched` on the new branch, but later code may omit the call.
+    /// Takes the patch's new branch, and fails a run that has taken the old one. It still writes a
+    /// journal entry, so that workers whose code calls `patched` also take the new branch. Unlike
+    /// an entry from `patched`, this one does not require later code to make the call.
     pub(super) fn deprecate_patch(&mut self, name: &str) -> Result<(), Rejection> {
         check_name("a patch", name)?;
         self.unasked_patches.remove(name);
@@ -280,8 +281,9 @@ impl Replay {
         self.identity.random(&self.last_result, kind, *count)
     }
 
-    /// Turns a cancelled run's return or restart into `Cancelled`. A child run that has done all
-    /// its work and has no undo steps still returns, because only then does its parent undo it.
+    /// Turns a cancelled run's return or restart into `Cancelled`. The exception is a child run
+    /// that has done all its work and has no undo steps. That run still returns, because a parent
+    /// only undoes children that returned.
     pub(super) fn after_cancel(&self, ending: Ending) -> Ending {
         match ending {
             Ending::Return(_)
@@ -315,7 +317,7 @@ impl Replay {
         }
     }
 
-    /// Takes the result of a running step. It is ignored for any other operation.
+    /// Records the result of a running step. Does nothing if `id` is any other operation.
     pub(super) fn complete(&mut self, id: OpId, result: StepResult) {
         let is_running = self
             .step_mut(id)
@@ -359,7 +361,8 @@ impl Replay {
                 entry.value = value;
                 transaction = parts;
             }
-            // Nothing needs the result of an undo, or of a step in a run that is ending.
+            // The result cannot be stored, but nothing needs it: the step is an undo, or the run is
+            // ending. Record the step as done.
             StepResult::Unstorable(error, parts)
                 if step.is_undo
                     || self.is_cancelled

@@ -1,4 +1,5 @@
-//! Derives step ids and random values from a run's identity, so that every replay has the same.
+//! Derives step ids and random values from a run's identity, so that they are the same in every
+//! replay.
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -27,8 +28,8 @@ pub(super) fn fingerprint(bytes: &[u8]) -> u64 {
     (u128::from_le_bytes(hash(&[bytes])) as u64).max(1)
 }
 
-/// The fingerprint of an argument. The order of the keys in JSON objects does not count, because a
-/// hash map has another one in each process.
+/// Hashes a step's argument. The keys of JSON objects are sorted first, because a hash map
+/// serializes them in a different order in each process.
 pub(super) fn fingerprint_of_argument(argument: &[u8]) -> u64 {
     match serde_json::from_slice::<serde_json::Value>(argument) {
         Ok(mut value) => {
@@ -57,8 +58,8 @@ pub(super) enum Draw {
 }
 
 impl Identity {
-    /// The run's seed after a restart. It is derived, not taken from a time or position, so that it
-    /// is the same after a restore from backup.
+    /// Derives the seed that the run uses after a restart. It depends only on the current seed,
+    /// because times and positions can differ after a restore from backup.
     pub(super) fn next_seed(&self) -> String {
         uuid(hash(&[&self.seed, b"restart"]))
     }
@@ -72,8 +73,9 @@ impl Identity {
         ]))
     }
 
-    /// The `nth` random value of its kind since the result of the operation `after`. Counting from
-    /// each result means that an added draw does not change the values after later operations.
+    /// The `nth` random value of its kind since the result of the operation `after`. The count
+    /// restarts at each result. Code that draws an extra value therefore does not change the values
+    /// after later operations.
     pub(super) fn random(&self, after: &str, kind: Draw, nth: u64) -> [u8; 16] {
         hash(&[
             &self.seed,

@@ -110,7 +110,8 @@ pub enum Resolution {
 
 /// How an attempt of a local step ended. Errors may include a stack trace.
 pub enum StepResult {
-    /// The step returned this JSON. Its transaction commits with its journal entry.
+    /// The step returned this JSON. Any transaction commits atomically with the step's journal
+    /// entry.
     Done(Bytes, Option<Box<Transaction>>),
     /// The step returned, but its result cannot be stored, for this reason. The run parks.
     Unstorable(String, Option<Box<Transaction>>),

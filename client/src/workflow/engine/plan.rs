@@ -11,7 +11,7 @@ use super::state::{Replay, Stage, Step, Wait, bounded_error, entry_size, new_ent
 
 /// Maximum local steps of one run that have started but whose results are not recorded yet.
 const RUNNING_MAX: usize = 64;
-/// A sleep shorter than this does not make a run count as idle, since the run may be pacing itself
+/// A run in a sleep shorter than this does not count as idle. It may be sleeping to pace itself
 /// through a backlog of signals.
 const SHORT_SLEEP_MS: u64 = 60_000;
 /// Maximum open operations listed in the description of what a run waits for.
@@ -26,8 +26,8 @@ pub(super) enum Plan {
     Wait(Waiting),
     /// End the lease with this record.
     Settle(Settlement),
-    /// End the lease without a journal record, and count this failure. The next worker then still
-    /// learns that a step may have been interrupted.
+    /// End the lease as a failed attempt, without writing a journal record. Because no record ends
+    /// the lease, the next worker learns that a step may have been interrupted.
     Retry(String),
 }
 
@@ -52,8 +52,8 @@ impl Replay {
     /// applied.
     pub(super) fn check_code(&mut self) {
         match &self.ending {
-            // Ignore the bug in a cancelled run, so that a run parked because of it can still be
-            // cancelled.
+            // Ignore the bug if the run is cancelled. Otherwise a run that the bug has parked could
+            // never be cancelled.
             Some(Ending::Bug(bug)) if !self.is_cancelled => self.fail_execution(bug.clone()),
             None if self.ops.is_empty() => self.fail_execution(
                 "the workflow waits for something that is not one of its operations; move that into a step".into(),
@@ -76,7 +76,7 @@ impl Replay {
         }
         let blocked = self.broken.clone().or_else(|| self.park_reason());
         let proceeds = blocked.is_none() && !yields;
-        // Record the patch decisions and received signals that led to a step before starting it.
+        // Before starting a step, record the patch decisions and received signals that led to it.
         // Changed code could otherwise give the step's id to another step.
         let has_decision = self
             .notes
@@ -115,8 +115,8 @@ impl Replay {
     fn mark_interrupted(&mut self) {
         let clock_ms = self.clock_ms;
         let was_interrupted = self.was_interrupted && !planted(Bug::CancelSkipsInterruptedStep);
-        // Count first attempts: steps start in order, at most `RUNNING_MAX` at once, so later ones
-        // cannot have started.
+        // Count the steps on their first attempt. Steps start in order, at most `RUNNING_MAX` at
+        // once, so any beyond that count cannot have started.
         let mut first_attempts = 0;
         // In a cancelled run, an interrupted step is repeated only so that it can be undone, or so
         // that the parent can undo this child run.
@@ -165,8 +165,8 @@ impl Replay {
         stuck.or_else(requested).or_else(|| self.journal_limit())
     }
 
-    /// The reason to park if the journal is full. That stops only new operations: open ones, and a
-    /// run that is ending, still write entries.
+    /// If the journal is full, returns the reason to park the run. A full journal blocks only new
+    /// operations. Open operations, and a run that is ending, may still write entries.
     fn journal_limit(&self) -> Option<String> {
         let policy = &self.policy;
         // The server refuses signals at the journal limit, so a run that waits only for signals is

@@ -15,7 +15,8 @@ use super::state::{Policy, Replay, Stage, Step, entry_size, shorten};
 /// The `argument` of the journal entry that `deprecate_patch` records.
 pub(super) const DEPRECATED: &str = "deprecated";
 const NULL: Bytes = Bytes::from_static(b"null");
-/// Maximum bytes of a run's id that prefix an error message, whose length is limited.
+/// Maximum bytes of a run's id to include in an error message. The id is truncated because error
+/// messages have a length limit.
 const LABEL_ID_BYTES: usize = 48;
 
 /// Whether an entry shows that the code has issued an operation, or has ended.
@@ -47,8 +48,8 @@ impl Replay {
         if journal.iter().any(is_start) {
             return None;
         }
-        // Prefer the seed from the parent run or the previous start, because times and positions
-        // differ when the run is repeated after a restore.
+        // Prefer the seed that the parent run or the previous start supplied. The fallback uses a
+        // time and a position, and both differ when the run is repeated after a restore.
         identity.seed = match start.id.as_bytes() {
             [] => hash(&[&identity.seed, &start.time_ms.to_le_bytes()]),
             given => hash(&[identity.workflow.as_bytes(), identity.id.as_bytes(), given]),
@@ -134,8 +135,8 @@ impl Replay {
             self.fail_execution(format!("{name:?} was not issued"));
         }
         while self.broken.is_none() {
-            // Apply consecutive `Waiting` entries together, so that waits that began together are
-            // all open before one of them ends.
+            // Apply consecutive `Waiting` entries together. Waits that began at the same time must
+            // all be open before any of them ends.
             let is_wait = |entry: &JournalEntry| entry.kind() == JournalKind::Waiting;
             let is_among_waits = self.follows_wait && self.pending.front().is_some_and(is_wait);
             if !is_among_waits
@@ -261,8 +262,8 @@ impl Replay {
     }
 
     fn on_step(&mut self, entry: JournalEntry) -> Option<Event> {
-        // Fixed code may have replaced a step that never succeeded, so its failed attempts need not
-        // match.
+        // A failed attempt need not match an operation of the current code. Fixed code may have
+        // replaced a step that never succeeded.
         let needs_undo = entry.has_returned || entry.may_have_returned && self.is_failing();
         let is_mere_attempt = entry.kind() == JournalKind::StepRetry && !needs_undo;
         if is_mere_attempt && !self.by_name.contains_key(&entry.name) {
@@ -319,9 +320,9 @@ impl Replay {
         }
     }
 
-    /// Handles a step whose argument differs from the recorded one. That is a mismatch only if the
-    /// step's name repeats (the recorded results may belong to other occurrences), or if an undo or
-    /// a cancel would use the new argument.
+    /// Handles a step whose argument differs from the recorded one. This is a replay mismatch in
+    /// only two cases. Either several steps share the name, so the recorded result may belong to
+    /// another one. Or an undo or a cancel would use the new argument.
     pub(super) fn on_changed_argument(&mut self, entry: &JournalEntry, is_used_later: bool) {
         let base = entry.name.rsplit_once('#').map_or("", |(base, _)| base);
         let problem = self.mismatch_message(
@@ -353,7 +354,8 @@ impl Replay {
             return None;
         }
         let is_early = step.stage != Stage::Called;
-        // If a republished message was lost unhandled, the first one may still have taken effect.
+        // The step's message was republished, and the second copy was dropped before any handler
+        // ran. The first copy may still have taken effect.
         let is_repeat_lost = step.may_have_returned
             && step.spec.has_undo
             && entry.error.starts_with(UNHANDLED_PREFIX);
@@ -382,7 +384,8 @@ impl Replay {
             JournalKind::StepCancelled => Resolution::Cancelled,
             _ if step.is_undo => {
                 step.failures = step.failures.max(entry.attempt);
-                // A failed child run keeps its id, so the retry of this undo needs a new one.
+                // The undo was a child run, and it failed. The failed run still occupies its id, so
+                // the retry needs a new id.
                 if let Some(call) = step.spec.call.as_mut().filter(|_| entry.is_of_run) {
                     call.message.meta.id = format!("{}-{}", step.id, entry.number);
                 }
@@ -408,11 +411,11 @@ impl Replay {
         self.resolve(id, entry.name, entry.time_ms, resolution)
     }
 
-    /// Resets the open steps' failure counts and makes them runnable. Any entry after `Parked`
-    /// means that the run was resumed, so it has this effect too.
+    /// Resets the open steps' failure counts and makes them runnable. Any entry that follows a
+    /// `Parked` entry triggers this too, since it shows that the run was resumed.
     fn on_resume(&mut self, entry: &JournalEntry) {
-        // Resumes that republish messages or accept changed arguments are also sent to healthy
-        // runs, so they must not cut a backoff short.
+        // A resume that republishes messages or accepts changed arguments must not cut a backoff
+        // short. Such resumes are also sent to healthy runs.
         let keeps_backoff = entry.republishes || entry.ignores_arguments;
         for step in self.steps_mut() {
             step.forgiven = step.failures;
@@ -429,7 +432,7 @@ impl Replay {
 
     fn on_compensating(&mut self, entry: &JournalEntry) {
         // If the run was cancelled because of a bug, the fixed code may issue steps that the
-        // journal lacks. Drop those, and end the run as cancelled.
+        // journal lacks. Drop those steps, and end the run as cancelled.
         let is_unrecorded =
             |step: &Step| step.stage == Stage::New && step.failures == 0 && step.called.is_none();
         if self.is_cancelled && self.steps().all(|(.., step)| is_unrecorded(step)) {

@@ -78,14 +78,15 @@ pub(super) struct Wait {
     /// The name of the awaited event; `None` for a sleep.
     pub(super) event: Option<String>,
     pub(super) duration_ms: Option<u64>,
-    /// The wake-up time of a `sleep_until`; otherwise 0. The journal entry stores it as its
-    /// fingerprint.
+    /// For a `sleep_until`, the wake-up time; otherwise 0. It is stored in the `fingerprint` field
+    /// of the wait's journal entry.
     pub(super) until_ms: u64,
     /// Whether the wait's `Waiting` entry was applied. Until then the wait is not active.
     pub(super) is_recorded: bool,
     pub(super) deadline_ms: Option<u64>,
-    /// For a wait with a deadline: signals from this time on are too late. It is earlier than
-    /// `deadline_ms` if a sleep's end had already passed when the sleep began.
+    /// For a wait with a deadline: signals from this time on are too late. It equals `deadline_ms`,
+    /// with two exceptions. A `sleep_until` whose end had already passed closes earlier. A wait of
+    /// zero duration closes 1 ms later.
     pub(super) closes_ms: u64,
 }
 
@@ -105,7 +106,7 @@ pub(super) struct Replay {
     /// Entries that are loaded but not applied.
     pub(super) pending: VecDeque<JournalEntry>,
 
-    /// All entries before this time are loaded.
+    /// A cluster time, in Unix milliseconds, up to which all journal entries are loaded.
     pub(super) clock_ms: u64,
     /// The number and total size of the applied journal entries, excluding unread signals.
     pub(super) used: (u64, u64),
@@ -118,8 +119,8 @@ pub(super) struct Replay {
     pub(super) patches: BTreeMap<String, bool>,
     /// The journal's patches that the code has not asked about.
     pub(super) unasked_patches: BTreeSet<String>,
-    /// The patches that other runs had already taken an hour before this run started, which shows
-    /// that the old code was gone.
+    /// The patches that other runs had already taken an hour before this run started. For these
+    /// patches, the old code is known to be no longer deployed.
     pub(super) earlier_patches: Vec<String>,
 
     pub(super) ops: BTreeMap<OpId, Op>,
@@ -129,8 +130,8 @@ pub(super) struct Replay {
     /// Names of operations that ended while a journal entry for them may still have been in flight.
     /// Such an entry is not a replay mismatch.
     pub(super) closed_early: BTreeSet<String>,
-    /// Steps whose argument differs from the journal, by name, with the mismatch to report if
-    /// another step uses that name.
+    /// For each step name whose argument differs from the journal, a prepared mismatch error. The
+    /// error is reported only if another step uses the same name.
     pub(super) changed_arguments: BTreeMap<String, String>,
     pub(super) deadlines: BTreeSet<(u64, OpId)>,
     /// The open waits for a signal, by event name.

@@ -22,14 +22,14 @@ impl Replay {
     }
 
     /// Ends the wait whose signal or deadline came first. If the first signal is for a wait that is
-    /// not in the journal yet, no wait ends until it is.
+    /// not in the journal yet, no wait ends until that wait is recorded.
     pub(super) fn end_wait(&mut self) -> Option<Event> {
         let due = self.due_wait();
         let Some((signal, id)) = self.first_awaited_signal() else {
             return self.expire(due?);
         };
-        // A deadline wins if it is no later than the signal. A re-awaited sleep with no time left
-        // also wins if it was issued before the signal's wait.
+        // A deadline wins if it is no later than the signal. A sleep of zero duration, such as one
+        // re-awaited with no time left, also wins if it was issued before the wait for the signal.
         let is_first = |due: &OpId| {
             self.wait(*due).is_some_and(|wait| {
                 let is_spent = wait.event.is_none() && wait.deadline_ms < Some(wait.closes_ms);
@@ -140,8 +140,8 @@ impl Replay {
                 step.must_run |= step.stage == Stage::New;
             }
         }
-        // The signal was decoded before but no longer is. Report a mismatch, because code that
-        // skips invalid signals would silently drop it.
+        // An earlier execution decoded this signal, but the current code cannot. Report a mismatch:
+        // code that skips invalid signals would otherwise drop this one silently.
         if recorded.error.is_empty() && !derived.error.is_empty() {
             let problem = format!(
                 "a signal for {:?} that its type no longer accepts",
