@@ -22,8 +22,9 @@ pub struct Engine {
     state: Arc<State>,
     runtime: Handle,
     closed: CancellationToken,
-    /// Locked while the host language makes a call. The runtime thread waits for this lock on
-    /// waking, so that all items of one call go out in one request.
+    /// Locked while the host language makes a call. The runtime thread takes this lock whenever it
+    /// wakes up, so it cannot start sending mid-call. All items of one call then go out in one
+    /// request.
     calling: Arc<Mutex<()>>,
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_client::Error;
 
-/// Open objects by handle number. The host language chooses the numbers, so it can close an object
-/// even if it gave up waiting for it to open.
+/// Open objects by handle number. The host language chooses the numbers. It can therefore close an
+/// object even after abandoning the call that opens the object.
 pub(crate) struct Handles<T> {
     kind: &'static str,
     open: Mutex<BTreeMap<u64, Arc<T>>>,

@@ -94,7 +94,8 @@ impl TryFrom<f64> for Millis {
     type Error = String;
 
     fn try_from(ms: f64) -> Result<Self, String> {
-        // 1,000 years, which is far too short to overflow a deadline.
+        // The longest accepted time: 1,000 years. Adding it to the current time cannot overflow a
+        // deadline.
         const MAX: f64 = 1000.0 * 365.0 * 86_400_000.0;
         match (0.0..=MAX).contains(&ms) {
             true => Ok(Self(Duration::from_micros((ms * 1000.0).round() as u64))),

@@ -1,5 +1,6 @@
-//! Wakes rate-limited producers when a message is due. It uses a sleeping thread because the
-//! runtime's timer rounds up to a millisecond, which would be counted as broker latency.
+//! Wakes rate-limited producers when a message is due. It uses a sleeping thread instead of the
+//! runtime's timer. That timer rounds up to a millisecond, and the rounding would count as broker
+//! latency.
 
 use std::sync::{Arc, Weak};
 

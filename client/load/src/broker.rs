@@ -1,5 +1,5 @@
-//! Traits that connect the load generator to a broker. They are generic, not boxed, because they
-//! are called for every message.
+//! Traits that connect the load generator to a broker. Their methods are called for every message,
+//! so they use generics instead of boxing.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -79,8 +79,8 @@ pub trait Consumer: Send + 'static {
         0
     }
 
-    /// The number of the message's key, if each producer's messages with that key must arrive in
-    /// order, across all consumers.
+    /// The message's key as a number, if per-key order is to be checked. Each producer's messages
+    /// with that key must then arrive in order, across all consumers.
     fn key(_delivery: &Self::Delivery) -> Option<u64> {
         None
     }

@@ -71,7 +71,8 @@ impl Producer for Memory {
             Some(Fault::Refuse) => return Err("full"),
             Some(Fault::Lose) => {}
             Some(Fault::Repeat) => queue.messages.extend([(at, body.clone()), (at, body)]),
-            // Delivered in order, but with a position before the earlier messages.
+            // Deliver the message in order, but give it position 1, so that it appears to precede
+            // earlier messages.
             Some(Fault::Swap) => queue.messages.push_back((1, body)),
             Some(Fault::End) | None => queue.messages.push_back((at, body)),
         }
@@ -227,7 +228,8 @@ async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors()
 
 #[tokio::test]
 async fn backlog_reaches_the_requested_length_and_drains() {
-    // No generator window: the producers apply their own backpressure.
+    // Run without the load generator's send window, so that the producers apply their own
+    // backpressure.
     let memory = Memory::default();
     let load = Load {
         window: None,

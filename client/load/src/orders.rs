@@ -8,7 +8,7 @@ use crate::payload::{BYTES_MIN, Noise, POOL_BYTES, Payload};
 
 const OPENING: &[u8] = br#"{"origin":""#;
 const HEAD_BYTES: usize = OPENING.len() + 2 * BYTES_MIN;
-/// JSON between the `origin` header field and the next field. A note pads the body to its size.
+/// The JSON text between an order's first field, `origin`, and the next field.
 const SEPARATOR: &str = r#"","#;
 const NOTE: (&str, &str) = (r#""note":""#, r#""}"#);
 

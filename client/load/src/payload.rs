@@ -8,8 +8,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 /// Minimum body size: the producer, sequence number and send time.
 pub const BYTES_MIN: usize = 20;
 
-/// Bodies are taken in turn from a pool of this size. It is larger than the window of a fast
-/// compressor, which therefore finds no repetition in a batch.
+/// The size of the pool of random bytes from which bodies are taken in turn. The pool is larger
+/// than a fast compressor's window, so the compressor finds no repetition in a batch.
 pub(crate) const POOL_BYTES: usize = 4 << 20;
 
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -20,7 +20,8 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     pool
 });
 
-/// Fills the pool, which would otherwise delay the first message of a run.
+/// Generates the pool of random bytes in advance. Generating it on first use would delay the first
+/// message of a run.
 pub(crate) fn fill_pool() {
     LazyLock::force(&NOISE);
 }

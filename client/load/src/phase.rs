@@ -116,7 +116,8 @@ impl Phase {
     }
 }
 
-/// See [`Phase::due`].
+/// When message `seq` of `producer` is due, for a total of `rate` messages per second. Producers
+/// are staggered, as in [`Phase::due`].
 pub(crate) fn due_at(
     start: Instant,
     rate: u64,

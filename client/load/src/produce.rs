@@ -43,8 +43,8 @@ pub(crate) async fn run<P: Producer>(
 }
 
 /// Sends until the load ends. With a rate, latency counts from when a message was due, even if the
-/// window was full, so a broker that falls behind shows it. Without a rate, it counts from when the
-/// message entered the window.
+/// send window was full. A broker that falls behind therefore shows higher latency. Without a rate,
+/// latency counts from when the message entered the window.
 async fn send<P: Producer>(
     producer: &mut P,
     id: u32,
@@ -91,7 +91,7 @@ async fn send<P: Producer>(
             now = Instant::now();
         }
         // Latency starts when the message was due or, without a rate, when it entered the send
-        // window. With the producer's own window, that is when `send` returned.
+        // window. If the producer has its own window, the message entered it when `send` returned.
         sent.send((due.unwrap_or(now), confirm)).ok()?;
     }
     None

@@ -99,8 +99,8 @@ impl Posted {
     }
 }
 
-/// Collects the tags that identify finished calls. Its file descriptor is readable while there are
-/// any, so an event loop can watch it.
+/// Collects the tags that identify finished calls. The inbox's file descriptor is readable while it
+/// holds any tags, so an event loop can watch it.
 #[pyclass(frozen, module = "quorate._native")]
 pub(crate) struct Inbox(ProcessLocal<Arc<Posted>>);
 

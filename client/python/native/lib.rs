@@ -49,7 +49,8 @@ impl Engine {
         }
     }
 
-    /// Closes the engine, except in a forked child, whose parent still uses the connections.
+    /// Closes the engine. Does nothing in a forked child process, because the parent still uses the
+    /// connections.
     fn close(&self) {
         if let Ok(engine) = self.0.get() {
             engine.close();

@@ -21,7 +21,7 @@ use crate::Error;
 pub(crate) enum Check {
     /// The connection is only encrypted.
     Nothing,
-    /// The server has the certificate's key, which channel binding relies on.
+    /// The server proves that it has the certificate's private key. Channel binding relies on this.
     Key,
     /// As `Key`, and a trusted CA has issued the certificate.
     Issuer,
@@ -101,7 +101,7 @@ impl ServerCertVerifier for Verifier {
                 self.algorithms.all,
             );
             // Accept a trusted self-signed certificate even if it is marked as a CA, as most are.
-            // Its validity dates are checked before that error is raised.
+            // An expired one is still rejected: the verifier checks the dates before the CA flag.
             if !(self.trusted.contains(certificate)
                 && verified.as_ref().is_err_and(is_ca_as_leaf_error))
             {
@@ -121,8 +121,8 @@ impl ServerCertVerifier for Verifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         match self.check {
-            // Skip the signature check, which would refuse the X.509 v1 certificates that
-            // PostgreSQL's manual creates.
+            // Skip the signature check. It would reject X.509 v1 certificates, and following
+            // PostgreSQL's manual creates those.
             Check::Nothing => Ok(HandshakeSignatureValid::assertion()),
             _ => crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms),
         }

@@ -160,8 +160,8 @@ async fn hung_node_does_not_block_a_request_that_others_can_serve() {
     );
 }
 
-/// A silent leader is suspected after a second, and probing it takes another. The election happens
-/// in between.
+/// The client suspects a silent leader after one second, and its probe takes another second. The
+/// election happens during the probe.
 #[tokio::test(start_paused = true)]
 async fn new_leader_is_found_while_a_call_to_the_unresponsive_old_leader_is_pending() {
     let ([silent, next], client) = in_memory(WAIT_TIMEOUT);
@@ -200,8 +200,8 @@ impl Connector for ByName {
 }
 
 /// The leader's host disappears silently and another host takes its name. Every open stream must
-/// find the new host, even one that checks later than the others, and even with no other node to
-/// ask.
+/// find the new host. That includes a stream that checks later than the others, and a client with
+/// no other node to ask.
 #[tokio::test]
 async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
     for has_follower in [true, false] {

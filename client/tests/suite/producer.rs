@@ -310,7 +310,8 @@ async fn permanently_rejected_resend_stops_the_producer_with_an_unknown_outcome(
     assert_eq!(fake.bodies(), ["a"]);
 }
 
-/// Checking whether a close succeeded can reopen the session, which must then be closed again.
+/// To learn whether a close succeeded, the producer may reopen the session. It must then close the
+/// session again.
 #[tokio::test]
 async fn producer_session_is_closed_even_if_a_close_request_goes_unanswered() {
     let fake = Fake::start().await;

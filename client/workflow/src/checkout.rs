@@ -50,7 +50,7 @@ async fn remind(number: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Stands in for the bank. Give a real one [`Step::id`] as the idempotency key.
+/// Stands in for the bank. When calling a real bank, pass [`Step::id`] as the idempotency key.
 async fn charge(card: String) -> Result<(), Fail> {
     match card.as_str() {
         "declined" => Err(Fail::new("the card was declined")),
@@ -89,8 +89,8 @@ fn current() -> Step {
     Step::current().expect("only steps call this")
 }
 
-/// Handles the shipping step, which arrives on the parcels queue. Without an address it always
-/// fails, so its message is parked, and the run waits.
+/// Handles the shipping step, which arrives on the parcels queue. For an order without an address,
+/// the handler always fails. The message is then parked, and the workflow run waits.
 ///
 /// # Errors
 /// The order has no address or does not exist, or the cluster is unavailable.

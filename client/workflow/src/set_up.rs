@@ -20,8 +20,9 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
     for name in [DEAD, REPORTS, QUOTES] {
         queues.create(name, QueueSettings::default()).await?;
     }
-    // Every queue must have a subscription, but only replays read this log. Give it a filter that
-    // matches nothing, or it would build up a backlog without a consumer.
+    // Every queue must have a subscription, but only replays read this log. Give the default
+    // subscription a filter that matches nothing. It has no consumer, so it would otherwise build
+    // up a backlog.
     let nothing = Filter {
         subject: "nothing".into(),
         ..Filter::default()

@@ -25,7 +25,7 @@ pub(super) enum Action {
         partitions: Option<u32>,
         shards: Option<u32>,
     },
-    /// Gives the queue a JSON Schema. Replies with its id.
+    /// Gives the queue a JSON Schema. Replies with the schema's id.
     EnforceSchema {
         text: String,
         /// Whether the schema was generated from a type.
@@ -92,7 +92,7 @@ pub(super) async fn run(
             let partitions = partitions.unwrap_or(0);
             let shards = shards.unwrap_or(0);
             options.validate(default.order)?;
-            // The server would reject these limits only after the queue is created.
+            // Reject these limits now. The server would reject them only after creating the queue.
             if partitions > 1 && (options.rate > 0 || options.max_concurrency > 0) {
                 return Err(Error::Config(
                     "a partitioned queue cannot have rate or concurrency limits".into(),
@@ -200,8 +200,9 @@ fn stats_json(
     })
 }
 
-/// Removes the compression from `spec` and returns it, unless a new queue needs it. The caller
-/// applies it to an existing queue only after every other check has passed.
+/// Takes the compression setting out of `spec`, so that the caller can apply it after all other
+/// checks have passed. It stays in `spec` only if the queue is new and the setting is not the
+/// default.
 async fn defer_compression(
     queues: &Queues,
     name: &str,

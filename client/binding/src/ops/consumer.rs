@@ -1,8 +1,8 @@
 //! Consumers.
 //!
-//! Messages stay in the Rust consumer until the application asks for them, so that it can still
-//! drop those behind a retry (guarantee P3). The host must not prefetch messages itself. `take`
-//! never waits and `wait` never takes, so cancelling a call loses nothing.
+//! Messages stay in the Rust consumer until the application asks for them. The consumer can then
+//! still drop the messages ordered behind a retried one (guarantee P3). The host must not prefetch
+//! messages itself. `take` never waits and `wait` never takes, so cancelling a call loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -172,7 +172,8 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
 pub(super) fn take(state: &State, (id, limit): (u64, usize)) -> Answer {
     let open = state.consumers.get(id)?;
     open.readable.set(false);
-    // A flush holds the consumer's lock, and wakes the host when it ends.
+    // If the lock is taken, a flush is in progress. Return nothing; the flush wakes the host
+    // language when it ends.
     let Ok(mut consumer) = open.consumer.try_write() else {
         return Ok(Reply::of(&[(); 0]));
     };

@@ -243,7 +243,8 @@ impl End {
     }
 }
 
-/// Replies with the next event: its kind, its operation and its details. A value is in the buffer.
+/// Replies with the replay engine's next event: its kind, its operation and its details. Any result
+/// value is in the reply's buffer.
 pub(super) async fn next(state: Arc<State>, handle: Handle) -> Answer {
     let event = match handle.find(&state) {
         Some(execution) => execution.next().await,

@@ -19,8 +19,8 @@ pub(super) enum Look {
     /// Waits up to `wait_ms` for the message to be finished or parked. Replies with `null` for an
     /// unknown id.
     Status { id: String, wait_ms: Millis },
-    /// One page of parked messages, possibly empty. Pass its `next` as the next `from`. Both are
-    /// `null` at the ends of the listing.
+    /// One page of parked messages, possibly empty. Pass the reply's `next` as `from` to get the
+    /// following page. `from` is `null` for the first page, and `next` is `null` after the last.
     Parked {
         which: Selector,
         from: Option<Cursor>,
@@ -106,7 +106,8 @@ async fn parked_page(
     let page = match client.queues().parked(queue, sub, which, from.0).await {
         Ok(page) => page,
         Err(error) => {
-            // A position means nothing without its partition.
+            // Continue across all partitions only if the request names no positions, because a
+            // position is valid in just one partition.
             let has_positions = from.0 != 0 || which.from_position != 0 || which.to_position != 0;
             let count = error.partitions().filter(|_| !has_positions).ok_or(error)?;
             return Ok(json!({ "messages": [], "next": (Big(0), (0, count)) }));

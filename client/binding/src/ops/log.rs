@@ -24,8 +24,9 @@ const BY_POSITION: u64 = 1;
 #[serde(deny_unknown_fields)]
 pub(super) struct Page {
     id: u64,
-    /// The `number` of the last reply, or 0 at first. A reader that stays open counts its pages
-    /// here. For any other, it is [`BY_POSITION`] once the server has accepted the start position.
+    /// The `number` of the last reply, or 0 at first. A reader that stays open between calls uses
+    /// it as a page counter. Other readers get [`BY_POSITION`] once the server has accepted the
+    /// start position.
     number: u64,
     /// Where the page starts: the most recent `next` value that a reply contained.
     start: Start,
@@ -41,7 +42,8 @@ pub(super) type Open = Mutex<OpenReader>;
 
 pub(super) struct OpenReader {
     reader: Reader,
-    /// The latest page, kept because the host requests it again if it cancelled the call.
+    /// The latest page. It is kept because the host language requests the same page again after
+    /// cancelling a call.
     latest: Found,
     number: u64,
     /// The error that ended the `latest` page early, if any.
@@ -139,8 +141,8 @@ async fn read_by_position(
     Ok(Some(page_reply(&found, next.or(first), number)))
 }
 
-/// Reads a page. Waits only for the first message, so cancelling loses none. A later error is
-/// returned with the page.
+/// Reads a page. It waits only for the first message, so a cancelled call loses no message. An
+/// error after the first message is returned together with the page.
 async fn read_page(
     reader: &mut Reader,
     count: u64,

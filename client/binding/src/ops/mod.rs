@@ -96,7 +96,8 @@ pub(crate) fn start(
 ) -> Result<BoxFuture<'static, Answer>, Error> {
     let now = |answer: Answer| std::future::ready(answer).boxed();
     let (op, state) = match op.split_once('@') {
-        // A handler's transaction names its own partition, which need not be the worker's.
+        // Do not bind these operations to the worker's partition. A handler's transaction names its
+        // own partition, which may be a different one.
         Some((op @ ("worker.finish" | "run"), _)) => (op, state),
         Some((op, partition)) => (op, Arc::new(state.bound_to(parse(partition)?))),
         None => (op, state),

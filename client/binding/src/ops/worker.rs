@@ -19,8 +19,8 @@ use super::transaction::{self, Step};
 use super::{Answer, State, empty_reply};
 use crate::wire::{Incoming, Millis, Reply, Settlement, With as _};
 
-/// If a cancelled handler never ends, its jobs are kept for the grace period, and at least this
-/// long.
+/// The minimum time to keep the jobs of a cancelled handler that never ends. A longer grace period
+/// takes precedence.
 const ENDING_KEPT_MIN: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -50,7 +50,8 @@ struct Jobs {
 
 /// A cancelled handler that still runs.
 struct Ending {
-    /// The worker keeps these jobs' keys blocked until they are dropped.
+    /// Held only to delay their drop: the worker blocks later messages with the same keys while
+    /// these jobs exist.
     _jobs: Vec<Job<Bytes>>,
     since: Instant,
     /// Whether the leases ended because the handler acknowledged its own messages.
@@ -306,8 +307,8 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
     Ok(empty_reply(()))
 }
 
-/// What a handler returned. If it threw an exception, the host language logs that and sends
-/// `Settle` with a retry.
+/// What a handler returned. If the handler threw an exception, the host language logs the exception
+/// and sends `Settle` with a retry.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Finished {
@@ -341,7 +342,8 @@ pub(super) fn finish(
     };
     let handled = match finished {
         Finished::Settle(how) => Handled::Settle(how.into()),
-        // With auto-ack the message is done already, so there is nowhere to put a result.
+        // With auto-ack the message is already finished, so its result cannot be stored. Ignore the
+        // result.
         Finished::Commit(steps, _)
             if matches!(steps[..], [Step::Result { .. }]) && open.is_auto_ack(number) =>
         {
@@ -364,7 +366,8 @@ pub(super) fn finish(
     Ok(on_cancelled_handler_end(state, (id, number)))
 }
 
-/// Records that a cancelled handler has ended, which unblocks the next message with its key.
+/// Records that a cancelled handler has ended. This unblocks the next message with the same key as
+/// the handler's message.
 pub(super) fn on_cancelled_handler_end(state: &State, call: (u64, u64)) -> Reply {
     let (id, number) = call;
     if let Ok(open) = state.workers.get(id) {

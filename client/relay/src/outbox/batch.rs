@@ -34,7 +34,8 @@ impl Scope {
 pub(super) struct Batch {
     /// The remaining rows, each with its message or the reason why none could be built.
     rows: VecDeque<(Row, Result<Part, String>)>,
-    /// The non-empty retry lists that rows of this batch might have to join.
+    /// The retry lists that already contain rows. A row of this batch must wait behind those rows
+    /// if it has the same queue or key.
     existing: HashSet<List>,
     /// The retry lists in which a row has failed during this batch. Their later rows must wait.
     stopped: HashSet<List>,
@@ -63,8 +64,9 @@ impl Batch {
         }
     }
 
-    /// Conserves the rate quota, which also counts refused transactions: starts with `size` rows
-    /// per transaction, and retries each previously failed row alone.
+    /// Makes the batch use less of the rate quota, since refused transactions count against it too.
+    /// The batch starts with `size` rows per transaction, and retries each previously failed row
+    /// alone.
     pub(super) fn conserve_rate_quota(&mut self, size: usize) {
         self.size = size.clamp(1, self.size_max);
         self.isolates_retries = true;
@@ -83,8 +85,8 @@ impl Batch {
                 }
                 (None, Ok(part)) if taken.is_empty() => return vec![(row, part)],
                 (None, Err(problem)) if taken.is_empty() => self.fail(&row, Scope::Row, problem),
-                // An invalid row must not start a retry list while earlier rows with its key may
-                // still fail.
+                // End the transaction before this row. An invalid row must not start a retry list
+                // yet, because earlier rows with its key may still fail and must come first.
                 (None, part) => {
                     self.rows.push_front((row, part));
                     break;

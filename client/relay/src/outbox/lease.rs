@@ -1,5 +1,5 @@
-//! Elects the active relay. A row holds the lease, because an advisory lock would not work through
-//! a pooler, and would stay with a frozen process.
+//! Elects the active relay. The lease is a table row, not an advisory lock. An advisory lock would
+//! not work through a connection pooler, and a frozen process would keep it.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ const LEASE_SECONDS: u32 = 5;
 const RENEWAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Lease {
-    /// The lease holder's id. It is new for each term, so a late statement from an earlier term has
-    /// no effect.
+    /// The lease holder's id. Each acquisition of the lease gets a new id, so a late statement from
+    /// an earlier holder has no effect.
     pub(super) owner: String,
     /// Identifies this outbox table. A copy of it in another database or schema gets a different
     /// name.
@@ -21,14 +21,15 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Takes the lease if it has expired, or belongs to this relay's `previous` term.
+    /// Takes the lease if it has expired, or if its owner id is `previous`: the id that this relay
+    /// last held it under.
     pub(super) async fn acquire(
         connection: &Connection,
         namespace: &str,
         previous: &str,
     ) -> Result<Option<Self>, Error> {
-        // Also take over a lease that expires implausibly far in the future, which happens after
-        // the database's clock was set back.
+        // Also take over a lease that expires implausibly far in the future. Such an expiry appears
+        // after the database's clock was set back.
         let statement = format!(
             "INSERT INTO quorate_outbox_relay AS held (owner, namespace, expires_at)
             VALUES (gen_random_uuid(), $1, now() + interval '{LEASE_SECONDS} s')
@@ -77,8 +78,8 @@ impl Lease {
         }
     }
 
-    /// Releases the lease. Unless `is_clean`, the namespace stays recorded, because the next relay
-    /// must read the progress marker there.
+    /// Releases the lease. Unless `is_clean`, the lease row keeps the namespace. The next relay
+    /// must then use that namespace, to find the KV key that lists the rows published last.
     pub(super) async fn release(
         &self,
         connection: &Connection,

@@ -1,8 +1,9 @@
-//! Works around rows that another transaction has locked, because waiting would stop all others.
+//! Skips outbox rows that another database transaction has locked. Waiting for one would block all
+//! other rows.
 //!
-//! Such a row gets a *note* in `quorate_outbox_locked`. Reads then skip it and the later rows of
-//! its sequence: those that must keep their order with it. If the row is published already, the
-//! note stands for its deletion instead.
+//! Such a row gets a *note* in `quorate_outbox_locked`. Reads then skip that row, and all later
+//! rows that must stay in order behind it (its *sequence*). If the row is already published, the
+//! note instead marks it for later deletion.
 
 use std::collections::HashSet;
 
@@ -12,8 +13,8 @@ use super::row::{Row, RowId};
 use super::table::{ROWS_MAX, Table, serial_range_sql};
 use crate::Error;
 
-/// SQL for the id of the sequence (the rows that must stay in order) that the row `stored` belongs
-/// to. A sequence includes at least all rows of one key's retry list.
+/// An SQL expression for the sequence id of the outbox row `stored`. A sequence is a group of rows
+/// that must be published in order. All rows of one key's retry list share a sequence.
 pub(super) const SEQUENCE: &str = "hashtextextended((
     stored.queue,
     coalesce('k' || coalesce(nullif(stored.run, ''), nullif(stored.key, '')), stored.serial::text)
@@ -25,12 +26,13 @@ const IS_PUBLISHED: &str = "EXISTS (
         AND note.sequence IS NULL
 )";
 
-/// The upsert clause for `quorate_outbox_locked`. It updates the recorded sequence, which can
-/// change when the row is edited.
+/// The upsert clause for `quorate_outbox_locked`. It updates the `sequence` column, because editing
+/// an outbox row can move it to another ordering group.
 pub(super) const ON_CONFLICT: &str = "ON CONFLICT (serial, created_at)
     DO UPDATE SET sequence = excluded.sequence WHERE quorate_outbox_locked.sequence IS NOT NULL";
 
-/// An SQL condition that is true unless a lock note makes reads skip the row `stored`.
+/// An SQL condition that is true if reads may return the outbox row `stored`. It is false if
+/// `quorate_outbox_locked` lists that row, or an earlier row that it must follow.
 pub(super) fn not_skipped_sql() -> String {
     format!(
         "NOT {IS_PUBLISHED} AND NOT EXISTS (
@@ -41,7 +43,8 @@ pub(super) fn not_skipped_sql() -> String {
 }
 
 impl Table<'_> {
-    /// Leaves out the held rows that an operator is editing, and those after them in their lists.
+    /// Filters rows that were read from retry lists. Drops each row that another transaction has
+    /// locked, and the later rows of the same list.
     pub(super) async fn without_locked(&self, mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
         let free = format!(
             "SELECT serial FROM quorate_outbox AS stored WHERE serial = ANY($1) AND NOT {IS_PUBLISHED}
@@ -77,8 +80,9 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Removes rows that are no longer locked from `quorate_outbox_locked`, and deletes those
-    /// already published from the outbox. Returns whether there may be more.
+    /// Removes rows that are no longer locked from `quorate_outbox_locked`. If such a row was
+    /// already published, also deletes it from the outbox. Returns whether more rows may be left to
+    /// release.
     pub(super) async fn release_unlocked(&mut self) -> Result<bool, Error> {
         // Look up each outbox row by index, because stale statistics can make a join look cheap
         // when it is not.

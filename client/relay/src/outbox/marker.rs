@@ -2,7 +2,8 @@
 //!
 //! A key in the cluster, the *marker*, names the rows of the last transaction and is written with
 //! them. A relay deletes those rows before it reads more, and its next transaction requires the
-//! marker to be unchanged. That holds for any number of relays, whatever their leases say.
+//! marker to be unchanged. Each row is thus published once even if several relays believe that they
+//! hold the lease.
 
 use quorate_client::{Client, Refusal, Transaction, Unmet};
 
@@ -34,11 +35,11 @@ impl Marker {
         Ok(marker)
     }
 
-    /// Rewrites the marker key, so that a cluster transaction still in flight cannot commit. Fails
-    /// if that transaction has already committed.
+    /// Rewrites the KV key that marks the relay's progress, so that a cluster transaction still in
+    /// flight cannot commit. Fails if that transaction has already committed.
     pub(super) async fn fence(&mut self, client: &Client) -> Result<(), Error> {
-        // Write a placeholder row id, so that the marker key keeps its size. A later signal, which
-        // the byte quota admits, then needs no extra space for the marker.
+        // Write a placeholder row id, so that the progress key does not shrink. A full byte quota
+        // still admits workflow signals, but would refuse one whose commit had to grow this key.
         self.commit(client.transaction(), &[RowId::default()]).await
     }
 

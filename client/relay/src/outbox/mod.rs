@@ -32,7 +32,8 @@ pub const SCHEMA: &str = include_str!("schema.sql");
 const STANDBY_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a failure. Longer than `STANDBY_PAUSE`, so that a healthy standby takes over.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-/// How long a stopping relay tries to finish its batch. Dropping it loses nothing.
+/// How long a stopping relay tries to finish its batch. Abandoning the batch after that loses no
+/// rows.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -41,7 +42,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The database cannot be reached or refuses, or has a different table of that name.
 pub async fn init(server: &Server) -> Result<bool, Error> {
-    // Running the script again would wait for the application's transactions, and block new ones.
+    // Check whether the tables exist first. Running the schema script again would wait for the
+    // application's transactions, and block new ones.
     const EXISTS: &str = "
         SELECT FROM pg_class
         WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = current_schema())
@@ -63,7 +65,7 @@ pub async fn init(server: &Server) -> Result<bool, Error> {
 pub struct Settings {
     /// The longest time between two reads.
     pub poll: Duration,
-    /// Whether it also listens for notifications.
+    /// Whether the relay also listens for PostgreSQL notifications of new rows.
     pub listens: bool,
 }
 
@@ -156,8 +158,8 @@ impl Relay<'_> {
         let Some(acquired) = stop.run_until_cancelled(self.wait_for_lease()).await else {
             return Ok(());
         };
-        // A slow statement on the rows must not delay the renewals, so the lease has its own
-        // connection.
+        // The lease has its own connection, `control`, so that a slow statement on the outbox table
+        // cannot delay renewals.
         let (control, lease) = acquired?;
         self.last_owner.clone_from(&lease.owner);
         let is_too_late = async {

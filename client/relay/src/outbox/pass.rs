@@ -12,8 +12,8 @@ use super::table::ROWS_MAX;
 const PASS_PAUSE: Duration = Duration::from_millis(200);
 const PAGE_PAUSE: Duration = Duration::from_millis(20);
 
-/// A scan over a range of retry lists, one page at a time. Its pages alternate with new rows, so
-/// that neither starves.
+/// A scan over a range of retry lists, one page at a time. The relay alternates between these pages
+/// and new rows, so that neither starves.
 pub(super) struct Pass {
     range: Range<List>,
     /// The retry list at which the next page begins.
@@ -21,8 +21,9 @@ pub(super) struct Pass {
     /// When the next page is due; `None` while the range has no rows.
     pub(super) due: Option<Instant>,
     has_published: bool,
-    /// How many rows to read from a retry list whose first row has not failed. It grows from 1,
-    /// because a full queue may have space for only a few, and each refused row costs a deletion.
+    /// How many rows to read from a retry list whose first row has not failed. The number starts at
+    /// 1 and grows. A full queue may have space for only a few rows, and each refused row costs a
+    /// rolled-back deletion.
     pub(super) rows_per_list: usize,
 }
 
@@ -64,7 +65,8 @@ impl Pass {
         }
     }
 
-    /// Schedules a pass unless one is scheduled, because rows may have been added to the range.
+    /// Schedules a scan of the retry lists, unless one is already scheduled. Call it when the lists
+    /// may have new rows.
     pub(super) fn ensure_scheduled(&mut self) {
         self.due.get_or_insert_with(|| Instant::now() + PASS_PAUSE);
     }

@@ -14,7 +14,8 @@ pub(super) const HEADERS_JSON_MAX: usize = 6 * HEADER_BYTES_MAX;
 
 const PARTITION_HEADER: &str = "quorate-partition";
 
-/// Due times are capped at this value, in Unix seconds. The cluster still rejects a capped time.
+/// Due times are capped at this value, in Unix seconds. The cap is so far ahead that the cluster
+/// rejects it, as it would the original time.
 const LATEST: f64 = 1e11;
 
 /// Names a sequence of rows that are published in the order of their serial numbers.
@@ -31,11 +32,12 @@ const LISTS: List = 1 << 61;
 pub(super) const QUEUE_LISTS: Range<List> = -LISTS..FRESH;
 pub(super) const KEY_LISTS: Range<List> = -2 * LISTS..-LISTS;
 
-/// Identifies a row. Serial numbers repeat after a restore or `TRUNCATE … RESTART IDENTITY`.
+/// Identifies an outbox row. The serial number alone is not unique: numbers repeat after a restore
+/// or `TRUNCATE … RESTART IDENTITY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct RowId {
     pub(super) serial: i64,
-    /// In Unix seconds.
+    /// The row's creation time, in Unix seconds.
     pub(super) created_at: f64,
 }
 
@@ -44,7 +46,8 @@ pub(super) struct RowId {
 pub(super) struct Row {
     pub(super) id: RowId,
     pub(super) list: List,
-    /// A hash of its queue, key and run.
+    /// A hash of the row's queue, key and workflow run. It reveals whether an operator has changed
+    /// them.
     pub(super) target: i32,
     /// The row version, which changes with every update and so reveals concurrent edits.
     pub(super) version: String,
@@ -112,8 +115,8 @@ impl Row {
         self.located.clone().unwrap_or_else(given)
     }
 
-    /// The retry list of the row's queue. Signals have none: they must not wait for a full workflow
-    /// queue, since they let its runs finish.
+    /// The retry list of the row's queue; `None` for a signal. Signals must not wait while a
+    /// workflow's queue is full, because its runs may need them in order to finish.
     pub(super) fn queue_list(&self) -> Option<List> {
         (!self.is_signal()).then(|| QUEUE_LISTS.start + self.hash("queue", ""))
     }

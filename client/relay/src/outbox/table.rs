@@ -23,7 +23,8 @@ const BYTES_MAX: usize = 4 << 20;
 pub(super) const LISTS_MAX: usize = 100;
 /// Backlog counts stop at this many rows, which bounds the cost of the query.
 const COUNT_MAX: usize = 100_000;
-/// Overlong text is read as this many dots, which the cluster rejects as it would the original.
+/// Text longer than this is read as this many dots, to bound memory. The placeholder is also too
+/// long, so the cluster rejects it like the original.
 const TEXT_MAX: usize = MESSAGE_KEY_BYTES_MAX + 1;
 
 const TEXT_COLUMNS: [&str; 8] = [
@@ -39,8 +40,8 @@ const TEXT_COLUMNS: [&str; 8] = [
 /// SQL for a hash that changes when an operator edits a row's queue, key or run. A signal's key is
 /// left out, because signals are ordered by run.
 const TARGET: &str = "hashtext((queue, run, CASE WHEN coalesce(run, '') = '' THEN key END)::text)";
-/// Makes the statement's commit durable. A deletion that a crash rolls back would publish its rows
-/// again.
+/// An SQL expression that turns on `synchronous_commit` for the transaction. Otherwise a database
+/// crash could roll back a deletion, and its rows would be published again.
 const SYNCHRONOUS: &str = "CASE current_setting('synchronous_commit')
     WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END";
 
@@ -68,7 +69,8 @@ pub(super) struct Backlog {
     pub(super) oldest_age_seconds: f64,
 }
 
-/// The table as the holder of a lease sees it. Without the lease, it reads and moves no rows.
+/// Access to the outbox table for the relay that holds the lease. Once `owner` has lost the lease,
+/// the statements neither read nor move rows.
 pub(super) struct Table<'a> {
     pub(super) connection: Connection,
     pub(super) owner: &'a str,
@@ -77,8 +79,8 @@ pub(super) struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// Reads up to the given number of rows from each list. It always starts at the beginning,
-    /// because a transaction with an early serial number may commit late.
+    /// Reads up to the given number of rows from each list. Every read starts at the list's lowest
+    /// serial number, because a row with a low number may be committed late.
     pub(super) async fn read(&self, wanted: &[(List, usize)]) -> Result<Vec<Row>, Error> {
         let bounded = |name| {
             let dots = format!("repeat('.', {TEXT_MAX})");
@@ -132,10 +134,11 @@ impl Table<'_> {
         Ok(rows.iter().map(decode).collect::<Result<_, _>>()?)
     }
 
-    /// Begins a transaction that deletes the rows, so that nobody edits one while it is published.
-    /// If one is locked or has changed, it rolls back and returns false.
+    /// Begins a database transaction that deletes the rows, so that nobody can edit them during the
+    /// publish. If any row is locked or has changed, rolls back and returns false.
     pub(super) async fn claim(&mut self, rows: &[&Row]) -> Result<bool, Error> {
-        // The timeout frees the rows of a frozen relay.
+        // The idle timeout ends the transaction if this relay freezes, so that its row locks are
+        // released.
         const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;
             SET LOCAL idle_in_transaction_session_timeout = '5s'";
         let serials = Vec::from_iter(rows.iter().map(|row| row.id.serial));
@@ -156,8 +159,9 @@ impl Table<'_> {
         Ok(deleted == rows.len())
     }
 
-    /// Keeps the transaction that `claim` began from timing out. Returns if it is lost, or if a
-    /// migration waits for the table, because the application's inserts would wait behind that.
+    /// Keeps the transaction that `claim` began from timing out. Returns an error if the
+    /// transaction is lost, or if it blocks a migration. The application's inserts would queue up
+    /// behind a blocked migration.
     pub(super) async fn keep_claim(&self) -> Error {
         const WAITING: &str = "
             SELECT FROM pg_locks WHERE NOT granted AND relation = 'quorate_outbox'::regclass
@@ -173,7 +177,8 @@ impl Table<'_> {
     }
 
     pub(super) async fn end_claim(&self, is_published: bool) -> Result<(), Error> {
-        // In an aborted transaction, COMMIT alone would roll back without an error.
+        // Run a `SELECT` first, so that an aborted transaction raises an error. `COMMIT` alone
+        // would silently roll it back.
         let statement = if is_published {
             "SELECT; COMMIT"
         } else {
@@ -248,8 +253,8 @@ impl Table<'_> {
     }
 
     /// Moves rows to their retry lists. Skips rows that are locked, or whose queue, key or run was
-    /// edited since the read. A locked row that should move is recorded as locked, and the rows
-    /// ordered behind it stay too.
+    /// edited since the read. A locked row that should have moved is recorded in
+    /// `quorate_outbox_locked`. The rows ordered behind it then do not move either.
     pub(super) async fn hold(&mut self, holds: &[Hold]) -> Result<(), Error> {
         let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
         let range = serial_range_sql(&serials);
@@ -314,13 +319,14 @@ impl Table<'_> {
 
     /// Returns the first row of each non-empty retry list in the range, up to one page.
     pub(super) async fn list_heads(&self, lists: Range<List>) -> Result<Vec<Head>, Error> {
-        // Ignore rows that reads skip because of a lock. They must not decide when the list's other
-        // rows are retried, nor how many.
+        // Ignore rows that reads skip because of a lock. Such rows must not affect when the rest of
+        // their list is retried, or how many rows are retried.
         let is_read = match self.has_notes && !KEY_LISTS.contains(&lists.start) {
             true => not_skipped_sql(),
             false => "true".into(),
         };
-        // The recursion skips from one list to the next, however long they are.
+        // The recursive query jumps from each retry list to the next by index, without scanning a
+        // list's rows.
         let statement = format!(
             "WITH RECURSIVE lists (id) AS (
                 SELECT $1

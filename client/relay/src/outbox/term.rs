@@ -19,8 +19,9 @@ use super::table::{LISTS_MAX, ROWS_MAX, Table};
 use crate::Error;
 use crate::postgres::Connection;
 
-/// After any activity, the poll interval doubles from `POLL_FIRST` to `POLL_LAST` before it returns
-/// to the configured one, because concurrent commits send only one notification.
+/// The first poll interval after any activity. The interval then doubles up to `POLL_LAST`, and
+/// returns to the configured one. These extra polls are needed because concurrent commits send only
+/// one notification.
 const POLL_FIRST: Duration = Duration::from_millis(2);
 const POLL_LAST: Duration = Duration::from_millis(128);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,8 +42,8 @@ pub(super) struct Term<'a> {
     metrics: &'a Metrics,
     table: Table<'a>,
     marker: Marker,
-    /// Separate retry scans for queue lists and key lists, because any number of keys may be held
-    /// back forever.
+    /// One retry scan for the per-queue lists and one for the per-key lists. Any number of keys may
+    /// be held back forever, and they must not delay the per-queue retries.
     passes: [Pass; 2],
     /// Maximum rows per transaction: what the rate quota allows in half a second, at most
     /// [`ROWS_MAX`].
@@ -50,8 +51,8 @@ pub(super) struct Term<'a> {
     /// Rows per transaction at the end of the last batch of new rows. Under a rate quota, the next
     /// batch starts with this size.
     new_rows_size: usize,
-    /// Per-key retry lists whose rows are being accepted again. They are retried on every loop
-    /// iteration, because under a rate quota the regular scan may be too slow for them to catch up.
+    /// Per-key retry lists whose rows are being accepted again. These lists are retried on every
+    /// loop iteration. Under a rate quota, the regular scan may be too slow to clear them.
     recovering: Option<Range<List>>,
 }
 
@@ -97,8 +98,8 @@ impl<'a> Term<'a> {
                     false => Instant::now() + RELEASE_PAUSE + 4 * begun.elapsed(),
                 };
             }
-            // A read may fetch more rows than one transaction allows, because rows that only move
-            // to a retry list use no quota.
+            // A read may fetch more rows than one transaction allows. Rows that are only moved to a
+            // retry list do not use the rate quota.
             let wanted = usize::clamp(2 * handled, self.rows_max, ROWS_MAX);
             let rows = self.table.read(&[(FRESH, wanted)]).await?;
             let is_idle = rows.is_empty();
@@ -135,8 +136,8 @@ impl<'a> Term<'a> {
         }
         match read_rows_max(self.client).await? {
             Some(rows_max) => self.rows_max = rows_max,
-            // Check the connection, or an idle relay would not notice that it cannot use the
-            // cluster.
+            // Check the connection to the cluster. An idle relay would otherwise not notice that
+            // the cluster is unusable.
             None => self.marker.probe(self.client).await?,
         }
         Ok(())
@@ -160,8 +161,8 @@ impl<'a> Term<'a> {
                     let end = page.last.map_or(lists.end, |last| last + 1);
                     self.recovering = Some(lists.start..end);
                 } else if !page.progress.has_published {
-                    // Refused rows count against the rate quota too. Pause so that they use at most
-                    // a quarter of it.
+                    // Refused rows count against the rate quota too. Pause so that refused rows use
+                    // at most a quarter of the quota.
                     let transactions = page.progress.refused as f64 / self.rows_max as f64;
                     pause = Duration::from_secs_f64(2.0 * transactions);
                 }
@@ -293,8 +294,8 @@ impl<'a> Term<'a> {
     /// Publishes the rows in one transaction. Returns false if one is locked or has changed, or if
     /// they exceed a newly lowered rate quota.
     async fn publish(&mut self, rows: &[(Row, Part)]) -> Result<bool, Error> {
-        // Group the rows by queue, because a transaction may have only a few batches, each for one
-        // queue. The stable sort keeps each queue's order.
+        // Group the rows by queue: a transaction may have only a limited number of batches, and
+        // each batch is for one queue. The stable sort keeps each queue's order.
         let mut sorted = Vec::from_iter(rows);
         sorted.sort_by_key(|(row, _)| &row.queue);
         let all = sorted
@@ -334,8 +335,8 @@ impl<'a> Term<'a> {
         published.and(ended).map(|()| is_published)
     }
 
-    /// Holds back a refused row for a retry, with the others that would be refused for the same
-    /// reason.
+    /// Holds back a refused row for a retry. Also holds back the batch's other rows that would be
+    /// refused for the same reason.
     async fn hold_refused_row(&self, batch: &mut Batch, row: &Row, error: &ClusterError) {
         let text = describe(error);
         if matches!(
@@ -351,7 +352,8 @@ impl<'a> Term<'a> {
         }
         match self.client.queues().partitions(&row.queue).await {
             Ok(0) | Err(_) => batch.fail(row, Scope::Queue, text),
-            // Hold back only the rows for the same partition, because the others may have space.
+            // Hold back only the rows for the same partition, because other partitions may have
+            // space.
             Ok(count) => batch.fail_all(row, Scope::Key, &text, |other| {
                 let may_fit = other.attempts > 0 && other.body_size < row.body_size;
                 other.queue == row.queue
@@ -400,7 +402,8 @@ async fn read_rows_max(client: &Client) -> Result<Option<usize>, Error> {
 }
 
 /// Polls the rate quota until it allows fewer than `rows` per transaction, and returns the new
-/// limit. A pending transaction of that size might wait for a long time.
+/// limit. Under the lower quota, a pending transaction of `rows` rows might be throttled for a long
+/// time.
 async fn await_lower_quota(client: &Client, rows: usize) -> usize {
     loop {
         sleep(QUOTA_CHECK_INTERVAL).await;
@@ -412,8 +415,8 @@ async fn await_lower_quota(client: &Client, rows: usize) -> usize {
     }
 }
 
-/// Builds a row's message. A signal fails here if its run's partition does not answer, because the
-/// transaction would wait for it.
+/// Builds a row's message or signal. A signal fails here if the partition of its workflow run does
+/// not answer. Otherwise the whole transaction would wait for that partition.
 async fn build_part(
     client: &Client,
     mut row: Row,
@@ -443,7 +446,8 @@ async fn build_part(
     (row, part)
 }
 
-/// The timeout for locating a workflow run. It grows with the latency of a read in partition 0.
+/// Resolves when the search for a workflow run's partition should time out. The timeout grows with
+/// the cluster's latency, measured by a read in partition 0.
 async fn await_locate_timeout(client: &Client) {
     sleep(LOCATE_TIMEOUT / 2).await;
     let begun = Instant::now();

@@ -42,7 +42,8 @@ impl Connection {
     }
 
     async fn open_at(config: &Config, tls: MakeRustlsConnect) -> Result<Self, Error> {
-        // The driver applies its timeout to each address of the host, and only until TCP connects.
+        // Add an overall timeout. The driver's own timeout applies to each address of the host
+        // separately, and covers only the TCP connect.
         let limit = config
             .get_connect_timeout()
             .map_or(STATEMENT_TIMEOUT, |it| it.saturating_mul(2));
@@ -65,8 +66,9 @@ impl Connection {
         })
     }
 
-    /// Runs one statement. It is not prepared under a name, and takes one round trip, so it works
-    /// through a pooler. Outside a transaction, it holds no lock while this process is frozen.
+    /// Runs one statement in a single round trip. It uses no named prepared statement, so it works
+    /// through a connection pooler. Outside a transaction, no lock stays held if this process
+    /// freezes.
     pub(crate) async fn query(
         &self,
         statement: &str,

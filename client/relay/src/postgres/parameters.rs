@@ -1,6 +1,6 @@
 //! Reads connection parameters as libpq does. The driver's own parser knows neither the `PG…`
-//! variables nor the options that verify certificates. Errors quote no value, since it may be a
-//! password.
+//! variables nor the options that verify certificates. Errors never quote a value, because any
+//! value may be a password.
 
 use std::collections::BTreeMap;
 
@@ -34,8 +34,8 @@ const VARIABLES: [(&str, &str); 18] = [
 /// Supported parameters that have no `PG…` environment variable.
 const OTHERS: [&str; 3] = ["keepalives", "keepalives_idle", "keepalives_interval"];
 
-/// libpq variables that are rejected, because ignoring them would connect to another server, or
-/// less securely than asked.
+/// The libpq environment variables that cause an error if set. Ignoring them could connect to the
+/// wrong server, or less securely than requested.
 const UNSUPPORTED: [&str; 8] = [
     "PGREQUIREAUTH",
     "PGREQUIREPEER",

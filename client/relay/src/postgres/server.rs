@@ -48,8 +48,9 @@ impl Server {
         Ok(server)
     }
 
-    /// Returns one configuration for each host. The driver's own loop would give them all one
-    /// password, and would wait for ever at a host that is frozen.
+    /// Returns one driver configuration for each host, so that the caller can try them in turn. The
+    /// driver's own failover would use one password for all hosts, and would wait forever on a
+    /// frozen host.
     pub(super) fn configure(&self) -> Result<(Vec<Config>, MakeRustlsConnect), Error> {
         let mut parameters = self.parameters.clone();
         let tls = take_tls(&mut parameters)?;

@@ -16,8 +16,8 @@ use crate::tls::{self, Check};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an idle connection is kept. Below the five seconds after which Node.js and Uvicorn
-/// close theirs.
+/// How long an idle connection is kept. Node.js and Uvicorn servers close idle connections after
+/// five seconds, so this stays below that.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
 
@@ -32,7 +32,7 @@ pub struct Endpoint {
 /// The outcome of a request. Each `String` is a failure reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// A 2xx with its body, and whether that is declared as plain text.
+    /// A 2xx response: its body, and whether the body is declared as plain text.
     Accepted(Bytes, bool),
     /// A 2xx whose body did not arrive.
     Truncated(String),
@@ -70,11 +70,11 @@ impl Reply {
 }
 
 impl Endpoint {
-    /// `headers` has lines such as `Authorization: Bearer …`, and `ca_cert` replaces the system's
-    /// CAs.
+    /// Creates an endpoint. `headers` has lines such as `Authorization: Bearer …`, and `ca_cert`
+    /// replaces the system's CAs.
     ///
     /// # Errors
-    /// One of them is invalid.
+    /// The URL, a header or the CA file is invalid.
     pub fn new(
         url: &str,
         headers: &str,
@@ -111,7 +111,8 @@ impl Endpoint {
     pub(super) async fn post(&self, headers: HeaderMap, body: Bytes) -> Reply {
         let request = self.client.post(self.url.clone()).timeout(self.timeout);
         let request = request.headers(headers).headers(self.headers.clone());
-        // An empty body would get no length, and some servers require one.
+        // Set `Content-Length` explicitly. An empty body would otherwise get none, and some servers
+        // require it.
         let request = request.header(CONTENT_LENGTH, body.len());
         match request.body(body).send().await {
             Ok(response) => self.read_reply(response).await,
@@ -136,7 +137,7 @@ impl Endpoint {
         response.ok().map(|response| response.status())
     }
 
-    /// Whether anything but a failing proxy answers at the URL.
+    /// Whether a server answers at the URL. A proxy's gateway error does not count as an answer.
     pub(super) async fn is_alive(&self) -> bool {
         let status = self.probe().await;
         status.is_some_and(|status| !matches!(status.as_u16(), 502..=504 | 520..=530))

@@ -14,8 +14,8 @@ use serde_json::value::RawValue;
 
 use super::signature::Secrets;
 
-/// Bytes to percent-encode in a header value, in addition to non-ASCII ones, which servers read as
-/// Latin-1 or reject.
+/// Bytes to percent-encode in a header value. Non-ASCII bytes are always encoded too, because
+/// servers read them as Latin-1 or reject them.
 const IN_VALUE: &AsciiSet = &CONTROLS.add(b'%');
 const IN_NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -27,7 +27,8 @@ pub(super) fn wall_clock() -> SystemTime {
     SystemTime::now()
 }
 
-/// The value of `webhook-id`. It is a hash, because it must not contain a full stop.
+/// The value of the `webhook-id` header: a hash of the delivery's idempotency key. The key itself
+/// may contain a full stop, and Standard Webhooks forbids that.
 pub(super) fn webhook_id(delivery: &Delivery<Bytes>) -> String {
     let hash = digest(&SHA256, delivery.idempotency_key().as_bytes());
     format!("msg_{}", URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]))

@@ -8,8 +8,8 @@ use reqwest::StatusCode;
 use tokio::time::Instant;
 
 const POSTPONED_MAX: usize = 100_000;
-/// How many messages in a row may be charged a failed attempt when the fault could also be the
-/// endpoint's.
+/// Maximum consecutive messages that count a failed attempt when it is unclear whether the message
+/// or the endpoint is at fault.
 const BLAMED_MAX: usize = 5;
 /// After this time, one more message may be charged a failed attempt despite `BLAMED_MAX`.
 /// Otherwise an ordered subscription would stall forever.
@@ -19,8 +19,8 @@ const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 const BACKOFF_MAX: Duration = Duration::from_secs(20);
 /// Minimum spacing between the retries of refused messages. A rate limit may widen it.
 const LEASE_INTERVAL: Duration = Duration::from_millis(2);
-/// If a message's retry is this late while others succeed, the message is assumed to be gone or
-/// with another worker.
+/// How late a retry may be, while other messages succeed, before its message is forgotten. The
+/// message is then assumed to be gone or with another worker.
 const OVERDUE: Duration = Duration::from_secs(5);
 
 /// A message's partition and position.
@@ -29,7 +29,7 @@ pub(super) type Place = (u32, u64);
 /// Retry state of a message that was postponed because the endpoint did not accept it.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Postponed {
-    /// How often it was refused while others succeeded.
+    /// How often the endpoint refused this message while accepting others.
     pub(super) times: u32,
     last: Option<Instant>,
     /// When the message is due to be redelivered.
@@ -57,8 +57,9 @@ pub(super) struct History {
     burst: usize,
     /// The messages charged a failed attempt since the last successful request, and when.
     blamed: VecDeque<(String, Instant)>,
-    /// The last endpoint-wide failure: the HTTP status that both a message and a probe got, and
-    /// when a probe first got a different one.
+    /// The last endpoint-wide failure. Holds the HTTP status that both a message and a probe
+    /// received, and the time the failure ended, if it has. It ends when a probe gets a different
+    /// status.
     outage: Option<(StatusCode, Option<Instant>)>,
 }
 
@@ -73,7 +74,8 @@ impl History {
         self.burst = options.burst as usize;
     }
 
-    /// Forgets the messages that have not come back, so that they do not delay later retries.
+    /// Forgets postponed messages that were not redelivered when due. Each remembered message
+    /// widens the spacing of later retries.
     pub(super) fn forget_overdue(&mut self) {
         let success = self.success;
         let is_overdue = |due: Instant| Some(due + OVERDUE) < success;
@@ -100,7 +102,8 @@ impl History {
         wait
     }
 
-    /// Notes that the endpoint's handler has answered, which ends a series of failures.
+    /// Records that the endpoint's handler answered a request sent at `sent`. Earlier failures then
+    /// no longer count towards `BLAMED_MAX`.
     pub(super) fn record_verdict(&mut self, sent: Instant) {
         self.blamed.retain(|(_, at)| *at > sent);
     }
@@ -154,15 +157,16 @@ impl History {
         }
     }
 
-    /// While other messages have precedence, returns how long to postpone a previously refused
-    /// message without sending it.
+    /// Returns how long to postpone a previously refused message without sending it. Returns `None`
+    /// unless other messages currently have precedence (see `yield_until`).
     pub(super) fn yield_delay(&mut self, id: &str, place: Place) -> Option<Duration> {
         let left = self.yield_until?.checked_duration_since(Instant::now())?;
         (!left.is_zero() && self.was_refused_before(id, place))
             .then(|| self.schedule_retry(id, left.min(BACKOFF_MAX)))
     }
 
-    /// Whether the endpoint has accepted a request that began after its last refusal of a message.
+    /// Whether any request has succeeded that was sent after this postponed message was last
+    /// refused.
     pub(super) fn others_succeeded_since(&self, state: Postponed) -> bool {
         state.last.is_some() && state.last < self.success
     }

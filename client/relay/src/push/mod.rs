@@ -20,7 +20,7 @@ pub use endpoint::Endpoint;
 use pusher::Pusher;
 pub use signature::Secrets;
 
-/// How much longer than the request timeout a stopping command waits for its handlers.
+/// How much longer than the request timeout a stopping relay waits for its handlers.
 const GRACE_MARGIN: Duration = Duration::from_secs(1);
 const READINESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -79,9 +79,11 @@ async fn push(
         .name("quorate push")
         .subscription(&settings.subscription)
         .concurrency(settings.concurrency)
-        // Fail on auto-ack, which could be switched on before a reconnection.
+        // Fail if the subscription uses auto-ack. Someone could switch it on later, and it would
+        // take effect when the worker reconnects.
         .needs_leases()
-        // Rate limits count leases, so each request must follow its lease at once.
+        // Do not prefetch. The subscription's rate limit counts leases, so it limits requests only
+        // if each is sent as soon as its message is leased.
         .prefetch(0)
         .grace(settings.endpoint.timeout + GRACE_MARGIN);
     let handler = |job| pusher.clone().handle(job, stop.clone());
@@ -100,9 +102,9 @@ async fn subscription_settings(
     Ok(own.map(|it| it.settings).unwrap_or_default())
 }
 
-/// Waits for the cluster, and rejects a subscription that could lose messages. It runs before
-/// attaching, because an older node would accept the attach, and detaching again would delete an
-/// auto-delete queue.
+/// Waits for the cluster, and rejects a subscription that could lose messages. This check runs
+/// before the worker attaches. An older node would accept the attach, and the detach that follows
+/// would delete an auto-delete queue.
 async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), Error> {
     // Ask only partition 0: all partitions have the same settings, and the others may be down.
     let first = client.partition(0);
@@ -127,7 +129,7 @@ fn refuse_auto_ack(settings: &SubscriptionSettings) -> Result<(), Error> {
 }
 
 /// Tracks changes to the subscription, and reports the relay as ready while the cluster responds.
-/// Returns if a change could lose messages.
+/// Returns an error if a changed setting could lose messages.
 async fn watch_cluster(client: &Client, pusher: &Pusher, monitor: &Monitor) -> Error {
     let settings = &pusher.settings;
     let client = client.with_timeout(READINESS_INTERVAL);

@@ -1,5 +1,6 @@
 //! Applies the subscription's rate limit to requests in total order. The cluster limits only
-//! leases, and in that order they pile up behind a slow request.
+//! leases. In `total` order, leased messages pile up behind a slow request, and would then be sent
+//! in a burst.
 
 use std::time::Duration;
 

@@ -28,7 +28,7 @@ impl Pause {
     }
 
     /// Starts a pause, because a request sent at `sent` found the endpoint unavailable. Concurrent
-    /// requests count as one.
+    /// failures start only one pause.
     pub(super) fn begin(&mut self, sent: Instant, retry_after: Option<Duration>) {
         let now = Instant::now();
         if self.since.is_none_or(|since| since < sent) {

@@ -22,8 +22,8 @@ use super::pause::{LONGEST, Pause};
 use super::{Settings, headers};
 use crate::Monitor;
 
-/// After a pause caused by a message's repeated refusal, only other messages are sent for this
-/// long. Otherwise retries, which are delivered first, could take every request between the pauses.
+/// After a repeatedly refused message has caused a pause, only other messages are sent for this
+/// long. Retries are delivered first, so they could otherwise use every request between two pauses.
 const TURN: Duration = Duration::from_secs(1);
 
 pub(super) struct Pusher {
@@ -90,7 +90,7 @@ impl Pusher {
             reply => {
                 self.count_request("postponed");
                 // Reset the backoff if this is the message's first refusal and the endpoint still
-                // serves a probe, since an outage is then unlikely.
+                // serves a probe. An outage is unlikely in that case.
                 let is_brief = !is_repeat && Box::pin(self.is_busy_but_serves_probe(&reply)).await;
                 if is_brief {
                     self.pause.lock().reset();
@@ -134,16 +134,17 @@ impl Pusher {
     }
 
     /// Waits while delivery is paused. Returns false if the message must be released and leased
-    /// again, so that the rate limit holds after the pause and other relays get a chance. Detaching
-    /// instead could delete a queue that expires without consumers.
+    /// again. A new lease keeps the rate limit in force after the pause, and gives other relays a
+    /// chance. The worker stays attached, because detaching could delete a queue that expires
+    /// without consumers.
     async fn await_pause(&self, stop: &CancellationToken) -> bool {
         let leased = Instant::now();
         loop {
             let Some(until) = self.pause.lock().until() else {
                 return true;
             };
-            // Each new lease counts against the rate limit, so hold messages long enough that
-            // releasing them during a pause stays within it.
+            // Each new lease counts against the subscription's rate limit. Hold each message long
+            // enough that releasing and leasing it again stays within the limit.
             let pace = self.history.lock().pace;
             let longest = LONGEST.max(pace.saturating_mul(self.settings.concurrency as u32));
             let end = leased
@@ -165,8 +166,9 @@ impl Pusher {
         self.pacer.lock().set(is_total.then_some(options));
     }
 
-    /// Parks a message. If it must block later messages, it is retried instead, because only
-    /// exhausting its attempts parks it in a way that blocks them.
+    /// Parks a message. If the subscription's `on_exhausted` is `Block`, this fails the message
+    /// instead. Parking it directly would not block later messages; only exhausting its attempts
+    /// does.
     async fn give_up(&self, job: &Job<Bytes>, reason: String) -> (&'static str, Handled) {
         // Reread `on_exhausted`, which may have changed since the relay started.
         let partition = self.client.partition(place_of(job).0);
@@ -258,7 +260,8 @@ fn place_of(job: &Job<Bytes>) -> Place {
     (job.partition().unwrap_or(0), job.position)
 }
 
-/// Acknowledges a message with the response as its result, or says why it must be parked.
+/// Acknowledges a message, with the response body as its result. An `Err` holds the reason to park
+/// the message instead.
 async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled, String> {
     if body.is_empty() || job.meta.id.is_empty() {
         return Ok(().into());
@@ -284,7 +287,8 @@ async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled,
 }
 
 /// Converts a response body to a message result: JSON stays as it is, and other text becomes a
-/// string. Servers often declare JSON as text, but a bare number there may be an id.
+/// string. A body declared as text counts as JSON only if it is an object, array or string. A bare
+/// number may be an id, so it becomes a string.
 fn body_to_result(body: &[u8], is_text: bool) -> Option<Box<RawValue>> {
     let text = str::from_utf8(body)
         .ok()

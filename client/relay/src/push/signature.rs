@@ -9,7 +9,7 @@ use crate::Error;
 /// The minimum secret length in the Standard Webhooks specification.
 const SECRET_BYTES_MIN: usize = 24;
 
-/// The signing keys. A request has one signature for each, so that they can be rotated.
+/// The signing keys. A request has one signature per key, so that keys can be rotated.
 #[derive(Default)]
 pub struct Secrets(Vec<hmac::Key>);
 
@@ -17,7 +17,7 @@ impl Secrets {
     /// Parses secrets such as `whsec_BASE64`, separated by white space.
     ///
     /// # Errors
-    /// There is none, or one is invalid.
+    /// The text has no secret, or a secret is invalid.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let invalid = |problem: &str| {
             Error::Config(format!(

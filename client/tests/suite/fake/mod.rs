@@ -76,7 +76,8 @@ pub struct State {
     pub queue_answers: VecDeque<&'static str>,
     /// Simulates a server that predates the commit stream.
     pub no_commit_stream: bool,
-    /// Refuses the nth `Transact` call for this reason, and never answers the others.
+    /// Refuses the `Transact` call with this number, for this reason. Other `Transact` calls never
+    /// get an answer.
     pub refuses_only: Option<(usize, &'static str)>,
     /// Simulates a server that ignores `arrival` and times out waiting for a transaction's
     /// messages.
@@ -117,9 +118,9 @@ impl Fake {
     where
         Io: quorate_client::Io + Connected,
     {
-        // `tracing` caches process-wide whether a span is enabled, as seen by the first thread to
-        // reach it. Without a global subscriber, the tests that inspect spans and logs could find
-        // none.
+        // Install a global subscriber. `tracing` caches process-wide whether a span is enabled,
+        // based on the first thread that reaches it. Without the subscriber, tests that inspect
+        // spans and logs could find them disabled.
         static RECORDED: std::sync::Once = std::sync::Once::new();
         RECORDED.call_once(|| {
             tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap()
@@ -303,8 +304,8 @@ impl State {
         })
     }
 
-    /// Ends the session. An error means that the response is lost and the stream ends, with or
-    /// without a status.
+    /// Ends the producer session. An `Err` simulates a lost response: the stream ends, with the
+    /// given status if there is one.
     fn close(&mut self, epoch: u64) -> Result<publish_response::Response, Option<Status>> {
         let reason = match &self.producer {
             None => Some("UNKNOWN_PRODUCER"),

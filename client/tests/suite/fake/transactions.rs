@@ -1,4 +1,5 @@
-//! Commits every transaction. The version that it reports is the key's name, as a number.
+//! A fake transaction service that commits everything. It parses the written key as a number, and
+//! reports that as the key's version.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
