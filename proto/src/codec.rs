@@ -12,13 +12,15 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::{ProstCodec, ProstDecoder};
 
-/// The maximum parts of a request: its fields and their fields. A transaction at all its limits has
-/// fewer than half as many, not counting workflow journal entries.
+/// The maximum number of protobuf fields in a request, including those of directly nested messages.
+/// A transaction at all its limits has fewer than half as many, not counting workflow journal
+/// entries.
 pub const REQUEST_PARTS_MAX: usize = 20 * 1024;
 
-/// The limit on a message type's parts: [`REQUEST_PARTS_MAX`] if clients send it.
+/// Limits the number of protobuf fields in a message type. For types that clients send, the limit
+/// is [`REQUEST_PARTS_MAX`].
 pub trait Parts {
-    /// The maximum number of parts.
+    /// The maximum number of fields, including nested ones down to `DEPTH` levels.
     const MAX: usize;
     /// Levels of fields that are counted.
     const DEPTH: usize = 2;
@@ -70,7 +72,7 @@ impl<T: Message> Encoder for Reserving<T> {
     }
 }
 
-/// A decoder that rejects messages with too many parts.
+/// A decoder that rejects messages with too many protobuf fields.
 #[derive(Debug, Clone)]
 pub struct Counted<U>(ProstDecoder<U>);
 
@@ -90,7 +92,8 @@ impl<U: Message + Parts + Default> Decoder for Counted<U> {
     }
 }
 
-/// Decodes one whole message with the same limit, for callers that do their own framing.
+/// Decodes one whole message, and rejects it if it has more than `U::MAX` fields. For callers that
+/// do their own gRPC framing.
 pub fn decode<U: Message + Parts + Default>(message: bytes::Bytes) -> Result<U, Status> {
     if U::MAX != usize::MAX {
         check_part_count::<U>(&message)?;

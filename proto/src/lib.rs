@@ -56,7 +56,7 @@ pub const REDIRECT_HEADER: &str = "quorate-redirect";
 /// forward the request despite [`REDIRECT_HEADER`].
 pub const UNREACHABLE_HEADER: &str = "quorate-unreachable";
 
-/// The id of the shard that a request is for. Without it, a request is for shard 0, and one for a
-/// namespace in another shard gets `CLIENT_TOO_OLD`. A wrong id gets `WRONG_SHARD`, with the right
-/// one in `shard`.
+/// The header with the id of the shard that a request is for. A request without it goes to shard 0,
+/// and gets `CLIENT_TOO_OLD` if its namespace is in another shard. A request with a wrong id gets
+/// `WRONG_SHARD`, with the right id in the detail `shard`.
 pub const SHARD_HEADER: &str = "quorate-shard";

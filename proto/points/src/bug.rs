@@ -75,14 +75,15 @@ bugs! {
     CallerNotHeld = "caller-not-held", "P13";
     /// A forward rule or a route keeps working after its owner has lost the permission.
     OwnerIgnored = "owner-ignored", "P13";
-    /// A deleted user's bindings and dead-letter exchanges stop working, instead of passing to the
-    /// user who deleted it.
+    /// A deleted user's bindings and dead-letter exchanges stop working. They should pass to the
+    /// administrator who deleted the user.
     HeirIgnored = "heir-ignored", "P9";
     /// A dead letter or forwarded copy that its target cannot accept now is dropped.
     BlockedCopyDropped = "blocked-copy-dropped", "P9";
-    /// A binding whose owner lost a permission misses the dead letters that another binding takes.
+    /// A dead letter that matches several bindings skips one whose owner has lost a permission, and
+    /// goes only to the others.
     StoppedBindingSkipped = "stopped-binding-skipped", "P9";
-    /// A rate limit's whole burst is available again as soon as one delivery is.
+    /// A rate limit refills its whole burst as soon as it allows a single delivery.
     BurstRefilledEarly = "burst-refilled-early", "P12";
     /// A finished message's status says that it was acknowledged, even if it ended another way.
     CancelledShownAsDone = "cancelled-shown-as-done", "P7";
@@ -160,8 +161,8 @@ bugs! {
     /// Of two nearly full followers, the one with more disk space gets the entries, however far
     /// behind it is.
     FullFollowerPreferred = "full-follower-preferred", "P11";
-    /// A new leader waits to learn where the log of a full follower ends, and so offers it no
-    /// snapshot.
+    /// A new leader keeps waiting to learn the last log index of a follower whose disk is full. It
+    /// therefore never offers that follower a snapshot.
     FullFollowerForgotten = "full-follower-forgotten", "P11";
 
     // Bugs in the state machine.
@@ -321,13 +322,14 @@ bugs! {
     RevokeReturnsEarly = "revoke-returns-early", "P13";
     /// A node that has lost its replica recreates the shard, and the catalogue accepts that.
     ShardFoundedTwice = "shard-founded-twice", "P1";
-    /// A node deletes a replica that the catalogue omits, though it is still a member.
+    /// A node deletes a replica that the catalogue omits, although the replica is still a member of
+    /// its Raft group.
     DeletedOnCatalogueAlone = "deleted-on-catalogue-alone", "P1";
     /// A move removes the old voter before the new one votes.
     VoterRemovedFirst = "voter-removed-first", "P1";
     /// Replicas are placed without regard to zones.
     ZoneIgnored = "zone-ignored", "P11";
-    /// A change of the schema registry does not require the state that it has read.
+    /// A change of the schema registry commits even if the registry has changed since it was read.
     SchemaWriteUnconditional = "schema-write-unconditional", "P6";
     /// The state machine accepts messages that were not validated against their queue's current
     /// schema.
@@ -362,8 +364,8 @@ bugs! {
     DemotionDeletesDataShards = "demotion-deletes-data-shards", "P1";
     /// A partition stores a relayed message again when it is sent again.
     RelayRepeatStored = "relay-repeat-stored", "P5";
-    /// A partition accepts an outdated relay request, which still contains signals that it has
-    /// already applied out of order.
+    /// A partition accepts an outdated relay request. The request still contains signals that the
+    /// partition has already applied out of order.
     OvertakenRelayedAgain = "overtaken-relayed-again", "P5";
     /// A publish is confirmed while its messages are still in transit.
     ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
@@ -387,8 +389,8 @@ bugs! {
     PartitionStarved = "partition-starved", "P11";
     /// A partition adopts the outdated definition of a partition 0 that has lost data.
     StaleDefinitionAdopted = "stale-definition-adopted", "P1";
-    /// A handler's committed transaction keeps it waiting while its messages are in transit to
-    /// other partitions.
+    /// After its transaction has committed, a handler keeps waiting until the messages have been
+    /// relayed to other partitions.
     TransitHoldsHandler = "transit-holds-handler", "P8";
     /// A Kafka fetch of committed records returns those of an open transaction.
     FetchPastStable = "fetch-past-stable", "P15";
@@ -400,7 +402,8 @@ bugs! {
     AbortedRecordSupersedes = "aborted-record-supersedes", "P9";
     /// Kafka transactions are decided while a backup opens its snapshots.
     DecisionDuringBackup = "decision-during-backup", "P15";
-    /// A partition that cannot reach a relay's target does not send it through partition 0.
+    /// A partition that cannot reach another one directly does not fall back to relaying through
+    /// partition 0.
     NoDetour = "no-detour", "P8";
     /// A request that must go to all of a queue's partitions skips the last one.
     LastPartitionUnasked = "last-partition-unasked", "P7";

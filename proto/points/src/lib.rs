@@ -26,8 +26,8 @@ pub use holding::{Component, Holding};
 #[cfg(feature = "simulation")]
 pub use probe::{Probe, Scope, install};
 
-/// Whether this is a build for the simulator. Work that costs simulated time must not depend on the
-/// build profile, or the same seed would run differently in each.
+/// Whether this is a build for the simulator. In such a build, work that costs simulated time must
+/// not depend on the build profile. Otherwise a seed would run differently in debug and release.
 pub const SIMULATED: bool = cfg!(feature = "simulation");
 
 /// An entry that a node has applied.
@@ -80,8 +80,9 @@ pub fn local_clock_ms() -> u64 {
     0
 }
 
-/// How many rows an entry may touch before it defers the rest to the next. Returns `production`,
-/// unless a simulation lowers it to exercise deferred work without needing a million messages.
+/// How many state rows one Raft entry may touch before the remaining work is deferred to the next
+/// entry. Returns `production`, unless a simulation lowers the limit. A low limit exercises
+/// deferred work without needing a million messages.
 #[inline(always)]
 pub fn entry_rows(production: u64) -> u64 {
     #[cfg(feature = "simulation")]

@@ -6,17 +6,18 @@ pub const QUEUE_NAME_BYTES_MAX: usize = 240;
 pub const ROUTING_KEY_BYTES_MAX: usize = 255;
 /// Most exchanges in a namespace.
 pub const EXCHANGES_MAX: u64 = 100_000;
-/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, it also
-/// replaces `TARGET_BINDINGS_MAX` and `FAN_OUT_MAX`.
+/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, this limit
+/// also applies in place of `TARGET_BINDINGS_MAX` and `FAN_OUT_MAX`.
 pub const BINDINGS_MAX: u64 = 1024;
-/// Most bindings to one queue or exchange. Deleting it removes them in one entry.
+/// Most bindings to one queue or exchange. Deleting the queue or exchange must remove all its
+/// bindings in one Raft entry.
 pub const TARGET_BINDINGS_MAX: u64 = 2048;
 /// Most bindings with one lookup key in an exchange, and most queues that one message reaches.
 pub const FAN_OUT_MAX: u64 = 10_000;
 /// Most routing keys of a message. They do not count against [`HEADERS_MAX`].
 pub const ROUTING_KEYS_MAX: usize = 1024;
-/// One header of each name in [`crate::routing::PACKED_HEADERS`] does not count against a message's
-/// limits, if its value has at most this many bytes.
+/// Largest value of a header in [`crate::routing::PACKED_HEADERS`] that is exempt from a message's
+/// header limits, in bytes. Only one header of each name is exempt.
 pub const PACKED_HEADER_BYTES_MAX: usize = 128 * 1024;
 /// Most labels of a queue or an exchange, and most headers of a binding.
 pub const LABELS_MAX: usize = 32;
@@ -85,15 +86,16 @@ pub const FORWARD_HEADERS: [&str; 9] = [
 ];
 /// Headers that a schedule adds: its name, and the time of the occurrence in Unix milliseconds.
 pub const SCHEDULE_HEADERS: [&str; 2] = ["quorate-schedule", "quorate-schedule-due-ms"];
-/// One header of each name in `FORWARD_HEADERS` and `SCHEDULE_HEADERS` does not count against a
-/// message's limits, if its value has at most this many bytes. A message that the cluster has
-/// stored can therefore be published again.
+/// Largest value of a header in `FORWARD_HEADERS` or `SCHEDULE_HEADERS` that is exempt from a
+/// message's header limits, in bytes. Only one header of each name is exempt. The exemption lets
+/// clients republish a message to which the cluster added these headers.
 pub const OWN_HEADER_BYTES_MAX: usize = 2048;
 /// Most queues in a chain of forwards.
 pub const FORWARD_THROUGH_MAX: usize = 8;
 /// Most headers that a filter names.
 pub const FILTER_HEADERS_MAX: usize = 16;
-/// Longest encoded filter, in bytes: it is read for each publish, and shown in each listing.
+/// Longest encoded subscription filter, in bytes. It is small because every publish reads the
+/// filter, and every listing shows it.
 pub const FILTER_BYTES_MAX: usize = 4096;
 /// Most producer sessions in a namespace.
 pub const PRODUCERS_MAX: u64 = 100_000;
@@ -129,11 +131,11 @@ pub const COMMIT_TRANSACTIONS_MAX: usize = 128;
 pub const COMMIT_REQUESTS_MAX: usize = 8;
 /// Most messages that a transaction publishes.
 pub const TRANSACTION_MESSAGES_MAX: usize = 1024;
-/// Most subscriptions that a transaction's publishes reach, summed over each batch and each queue
-/// that it goes to.
+/// Most subscriptions that a transaction's publishes may reach in total. A subscription counts once
+/// for each batch that goes to its queue.
 pub const TRANSACTION_REACH_MAX: u64 = 512;
-/// How far a session's transaction sequence numbers may run ahead of the last receipt that it has
-/// acknowledged.
+/// How far a session's transaction sequence numbers may run ahead of the last receipt that the
+/// client has acknowledged.
 pub const TRANSACTIONS_UNACKED_MAX: u64 = 4096;
 /// Longest key of the KV, in bytes.
 pub const KV_KEY_BYTES_MAX: usize = 200;
@@ -154,8 +156,8 @@ pub const SCHEMA_SUBJECT_BYTES_MAX: usize = 256;
 pub const SCHEMA_SUBJECTS_MAX: u32 = 100_000;
 /// Most versions of a subject, including soft-deleted ones.
 pub const SCHEMA_VERSIONS_MAX: usize = 1000;
-/// Most idempotency keys in a namespace that has no quota for them: over 1,000 a second for 24
-/// hours.
+/// The default limit on a namespace's idempotency keys. It allows over 1,000 new keys per second
+/// for 24 hours.
 pub const IDEMPOTENCY_KEYS_DEFAULT: u64 = 100_000_000;
 /// Shortest lease duration, in milliseconds.
 pub const LEASE_MS_MIN: u64 = 100;
@@ -221,9 +223,9 @@ pub const PRODUCER_TTL_MS_MIN: u64 = 1_000;
 pub const PRODUCER_TTL_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 /// Default time to live of an idle producer session, in milliseconds.
 pub const PRODUCER_TTL_MS_DEFAULT: u64 = 60 * 60 * 1000;
-/// Most leases that may be held in all of a queue's subscriptions during a purge, which carries
-/// them over in one step. A range of positions counts once, but each lease counts separately in
-/// order `key` or after a failure.
+/// Most leases that a queue's subscriptions may hold in total during a purge. The purge must
+/// preserve them all in one step. Leases on consecutive positions count as one, except in order
+/// `key` or after a failure.
 pub const PURGE_HELD_MAX: u64 = 2048;
 /// Most encoded bytes of messages that one peek returns, unless a single message is longer.
 pub const PEEK_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -24,8 +24,8 @@ pub trait PartitionError {
     /// What the error means.
     fn failure(&self) -> Failure;
 
-    /// Rewords the error so that it does not imply that nothing was changed. `applied` partitions
-    /// have confirmed the change, and others may have made it.
+    /// Rewords the error to say that the change was partly made. `applied` partitions have
+    /// confirmed the change, and others may have made it.
     #[must_use]
     fn after_partial_change(self, applied: usize) -> Self;
 }
@@ -44,10 +44,12 @@ pub fn changed_all<T, E: PartitionError>(results: Vec<Result<T, E>>) -> Result<V
     }
 }
 
-/// Merges the results of changing a message by its id, which most partitions do not have.
+/// Merges the results of changing a message by its id. The request goes to all partitions, and most
+/// of them do not have the message.
 ///
 /// # Errors
-/// The most important error, if no partition made the change or one that failed may have the id.
+/// The most important error. It is returned if no partition made the change, or if a partition that
+/// failed may also have a message with the id.
 pub fn changed_any<E: PartitionError>(results: Vec<Result<(), E>>) -> Result<(), E> {
     let applied = results.iter().flatten().count();
     let errors = results.into_iter().filter_map(Result::err);
@@ -60,8 +62,8 @@ pub fn changed_any<E: PartitionError>(results: Vec<Result<(), E>>) -> Result<(),
     }
 }
 
-/// Picks the latest message with an id, and its partition. `found` must have the answer of every
-/// partition, in order, because a missing one may have a later message.
+/// Picks the latest message with an id, and returns it with its partition. `found` must have the
+/// answer of every partition, in order. A partition that is left out could hold a later message.
 pub fn latest<T>(found: Vec<Option<T>>, published_at_ms: impl Fn(&T) -> u64) -> Option<(u32, T)> {
     (0..)
         .zip(found)

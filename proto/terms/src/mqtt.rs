@@ -7,18 +7,20 @@ use crate::topics::{self, MQTT_CLIENT_QUEUE_PREFIX, MQTT_SHARED_QUEUE_PREFIX};
 
 /// All of MQTT's KV keys start with this.
 pub const KEY_PREFIX: &str = "$mqtt/";
-/// The KV key prefix, before the client id, of a session, which only the leader writes.
+/// The KV key of an MQTT session is this prefix plus the client id. Only the leader writes these
+/// keys.
 pub const SESSION_PREFIX: &str = "$mqtt/session/";
-/// The KV key prefix, before the client id, of a session's unfinished QoS 2 exchanges.
+/// The KV key of an MQTT session's unfinished QoS 2 exchanges is this prefix plus the client id.
 pub const PACKETS_PREFIX: &str = "$mqtt/packets/";
-/// The KV key prefix, before the client id, of the progress in copying retained messages to a
-/// session's queue.
+/// This prefix plus the client id is the KV key that tracks the copying of retained messages to an
+/// MQTT session's queue.
 pub const COPIES_PREFIX: &str = "$mqtt/copies/";
 /// The prefixes of all keys that belong to a session.
 pub const CLIENT_PREFIXES: [&str; 3] = [SESSION_PREFIX, PACKETS_PREFIX, COPIES_PREFIX];
-/// The KV key prefix, before the topic, of a retained message.
+/// The KV key of a retained message is this prefix plus its topic.
 pub const RETAINED_PREFIX: &str = "$mqtt/retained/";
-/// The header of a retained message's copy that names the subscription it is for.
+/// When a retained message is copied to a session's queue, this header names the MQTT subscription
+/// that the copy is for.
 pub const RETAINED_FOR_HEADER: &str = "mqtt-retained-for";
 
 /// The limit on a client id, in bytes.

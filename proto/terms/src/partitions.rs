@@ -1,7 +1,8 @@
 //! Which partition a message belongs to, and how requests name a partition.
 //!
 //! Partition `k` of the namespace `shop` is addressed as `shop@k`. A request to plain `shop` names
-//! no partition. It reaches partition 0, and is refused if it would act on only a part of a queue.
+//! no partition. Such a request goes to partition 0. It is refused if it concerns a whole
+//! partitioned queue, because partition 0 holds only part of that queue.
 
 /// Maximum partitions of a namespace, and of a queue.
 pub const PARTITIONS_MAX: u32 = 1024;
@@ -37,8 +38,8 @@ pub fn bind(namespace: &str, partition: u32) -> String {
     )
 }
 
-/// Splits `shop@3` into the namespace and the partition, which is `None` unless the name has a
-/// valid one.
+/// Splits `shop@3` into the namespace and the partition. The partition is `None` if the name has no
+/// valid suffix.
 pub fn split(namespace: &str) -> (&str, Option<u32>) {
     let parsed = namespace.split_once('@').and_then(|(name, digits)| {
         let is_canonical =

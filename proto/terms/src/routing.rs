@@ -14,15 +14,15 @@ pub const DEATH_HEADER: &str = "quorate-death";
 pub const DELAY_HEADER: &str = "x-delay";
 /// The encoded properties of a message that was published over AMQP.
 pub const AMQP_PROPERTIES_HEADER: &str = "amqp-properties";
-/// The header that packs the headers beyond a message's limits, so that bindings can still match
-/// them. See [`pack_header`].
+/// The header into which a message's excess headers are packed when it exceeds the header limits.
+/// Bindings can still match the packed headers. See [`pack_header`].
 pub const MORE_HEADERS_HEADER: &str = "quorate-more-headers";
 /// The headers that hold other headers.
 pub const PACKED_HEADERS: [&str; 2] = [AMQP_PROPERTIES_HEADER, MORE_HEADERS_HEADER];
 
 /// Appends a header to the value of [`MORE_HEADERS_HEADER`]: the name's length (1 byte), the name,
-/// the value's length (2 bytes) and the value. Without a value, only rules that accept any value
-/// match it.
+/// the value's length (2 bytes) and the value. A header packed without a value matches only
+/// bindings that accept any value.
 pub fn pack_header(packed: &mut Vec<u8>, name: &str, value: Option<&[u8]>) {
     let Ok(name_length) = u8::try_from(name.len()) else {
         return;
@@ -50,8 +50,8 @@ pub fn unpack_headers(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], Option<
     })
 }
 
-/// The KV key that holds a namespace's AMQP policies. Its users may read it, and its administrators
-/// write it.
+/// The KV key that holds a namespace's AMQP policies. The namespace's users may read the key, and
+/// its administrators may write it.
 pub const AMQP_POLICIES_KEY: &str = "$amqp/policies";
 /// The server version that AMQP clients and the management API report. Libraries choose features by
 /// it.
@@ -141,8 +141,8 @@ impl<'a> Death<'a> {
         }
     }
 
-    /// The `x-first-death-…` and `x-last-death-…` headers of a history, which has the latest death
-    /// first.
+    /// Builds RabbitMQ's `x-first-death-…` and `x-last-death-…` headers from a dead-letter history.
+    /// `history` must have the latest death first.
     pub fn summary(history: &[Self]) -> Vec<(&'static str, &'a str)> {
         let (Some(first), Some(last)) = (
             history.iter().min_by_key(|death| death.nth),

@@ -1,14 +1,15 @@
 //! Decodes text files, with or without a byte order mark, with LF or CRLF line ends.
 //!
-//! Every text file that the product reads goes through here, so that each gives the same result as
-//! a clean one, or an error that names the cause.
+//! Every text file that the product reads goes through here. A file then either decodes like plain
+//! UTF-8 with LF line ends, or gives an error that names the cause.
 
 use std::io::Read;
 use std::{fmt, io};
 
 const UTF8_BOM: &[u8] = b"\xEF\xBB\xBF";
 
-/// The reason why an input is not usable text. It reads as the end of a sentence about the input.
+/// The reason why an input is not usable text. Its text, such as "it is encoded as UTF-16", is
+/// meant to follow the input's name.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -106,7 +107,8 @@ pub fn without_password(text: &str) -> String {
         .split_once("://")
         .and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?)))
     {
-        // An S3 key may contain `@`, and has no credentials before it.
+        // Leave `s3://` URLs unchanged. They never hold credentials, but an object key may contain
+        // `@`.
         Some((scheme, (_, rest))) if scheme != "s3" => format!("{scheme}://***@{rest}"),
         _ => text.to_owned(),
     }

@@ -21,9 +21,8 @@ pub const STOMP_QUEUE_PREFIX: &str = "stomp-subscription-";
 /// forbids `+` in topics.
 const LITERAL_STAR: &str = "+";
 
-/// Whether this is a gateway's queue for an MQTT or STOMP subscriber. If its owner loses a grant,
-/// such a queue only stops receiving, whereas the binding of any other queue then refuses the
-/// publish.
+/// Whether this is a gateway's queue for an MQTT or STOMP subscriber. If the owner of such a queue
+/// loses a grant, the queue just stops receiving. For any other queue, the publish is refused.
 pub fn is_subscriber_queue(name: &str) -> bool {
     [
         MQTT_CLIENT_QUEUE_PREFIX,
@@ -53,7 +52,8 @@ pub fn from_key(key: &str) -> String {
     levels.collect::<Vec<_>>().join("/")
 }
 
-/// Whether MQTT lets a receiver treat this character as malformed, which some clients do.
+/// Whether MQTT allows a receiver to treat a packet with this character as malformed. Some clients
+/// do.
 pub fn is_disallowed(character: char) -> bool {
     let code = u32::from(character);
     character.is_control() || (0xFDD0..=0xFDEF).contains(&code) || code & 0xFFFE == 0xFFFE
@@ -112,8 +112,9 @@ pub fn is_granted(pattern: &str, key: &str) -> bool {
     }
 }
 
-/// The level of a routing key's topic that `key_header` names. It is empty if the topic is too
-/// short, and `None` if `key_header` is an ordinary header.
+/// Extracts a message key from a routing key: the topic level whose number is in `key_header`. The
+/// result is empty if the topic has too few levels, and `None` if `key_header` names an ordinary
+/// header.
 pub fn key_level(key_header: &str, key: &str) -> Option<String> {
     let level: usize = key_header.strip_prefix(KEY_LEVEL_PREFIX)?.parse().ok()?;
     let word = key.split('.').nth(level.checked_sub(1)?);

@@ -5,16 +5,17 @@ use std::str::FromStr;
 
 /// The header of a step's message, or of an unread signal, that names its run: `WORKFLOW/ID`.
 pub const RUN_HEADER: &str = "quorate-run";
-/// A worker releases a run with this delay to signal that it never executed it, so the next worker
-/// need not assume an interrupted step.
+/// The release delay that marks a workflow run as never executed by the worker that releases it.
+/// The next worker then need not assume that a step was interrupted.
 pub const UNOPENED_DELAY_MS: u64 = 1;
 /// The header of a step's message that names the step, such as `bank#1`.
 pub const STEP_HEADER: &str = "quorate-step";
-/// The header with a step's id, if its message starts a child run or has a different id. A child
-/// run derives its step ids and random values from it.
+/// The header with a workflow step's id. It is set if the step's message starts a child run, or has
+/// an id other than the step's. A child run derives its step ids and random values from this
+/// header.
 pub const SEED_HEADER: &str = "quorate-seed";
-/// The header with the destination of a step's message, `QUEUE/ID/SUBSCRIPTION`. It distinguishes
-/// that message from others that copy its headers.
+/// The header with the destination of a step's message, `QUEUE/ID/SUBSCRIPTION`. It tells the
+/// step's own message apart from copies of it, such as forwarded ones.
 pub const TARGET_HEADER: &str = "quorate-target";
 /// The header of an unread signal that names its event.
 pub const SIGNAL_HEADER: &str = "quorate-signal";
@@ -54,8 +55,9 @@ pub fn is_step_id(id: &[u8]) -> bool {
     id.len() == 36 && id.iter().all(|it| it.is_ascii_hexdigit() || *it == b'-')
 }
 
-/// Whether a header could give its message the idempotency key of a step. The server removes such
-/// headers from messages that are not steps. Other values belong to the publisher.
+/// Whether a header could make its message pass for a workflow step, and so take that step's
+/// idempotency key. The server removes such headers from messages that are not steps. Headers with
+/// the same names but other values are kept.
 #[must_use]
 pub fn identifies_step(name: &str, value: &[u8]) -> bool {
     match name {
@@ -304,8 +306,9 @@ pub struct Page<T> {
 }
 
 impl<T> Page<T> {
-    /// Merges the pages of a workflow's partitions. The result stops at the earliest end of a page,
-    /// because that partition's next runs may sort before the other pages' remaining ones.
+    /// Merges the pages of a workflow's partitions. The result stops where the first of those pages
+    /// ends. Beyond that point, runs that the partition has not returned yet may sort before the
+    /// other partitions' runs.
     pub fn merge(pages: impl IntoIterator<Item = Self>, limit: usize) -> Self {
         let mut runs = Vec::new();
         let mut next: Option<Cursor> = None;

@@ -9,8 +9,8 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
-/// The size of one read. The buffer is kept until there is nothing more to read. It is below 64
-/// KiB, since freeing that much makes glibc's allocator consolidate its heap.
+/// The size of one read. The buffer is freed whenever there is nothing more to read. The size stays
+/// below 64 KiB, because freeing that much makes glibc's allocator consolidate its heap.
 const AHEAD_BYTES: usize = 32 * 1024;
 
 /// A stream with a read-ahead buffer.

@@ -18,8 +18,8 @@ use crate::live::Live;
 use crate::members::MemberServerVerifier;
 use crate::{HTTP_2, VERSIONS, provider};
 
-/// The limit on encrypted bytes buffered for one write call. Servers use a quarter of it, since
-/// they may have many peers that do not read.
+/// The limit on encrypted bytes buffered for one write call. Servers use a quarter of this limit,
+/// because a server may have many peers that have stopped reading.
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Makes encrypted connections.

@@ -7,8 +7,8 @@ use rustls::CertificateError;
 
 const REQUIRED: &str = "the server requires a client certificate";
 const NOT_ACCEPTED: &str = "the server rejected the client certificate";
-/// The server's alerts about the client certificate. HTTP/2 passes on an error's text but not its
-/// type, so they are matched by name.
+/// The TLS alerts that a server sends about the client certificate, each with an explanation.
+/// Alerts are matched by name, because HTTP/2 passes on an error's text but not its type.
 const ALERTS: [(&str, &str); 6] = [
     ("CertificateRequired", REQUIRED),
     ("UnknownCA", NOT_ACCEPTED),

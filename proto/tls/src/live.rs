@@ -47,7 +47,7 @@ impl<T> Live<T> {
     /// Loads the value. `what` describes the files in log messages.
     ///
     /// # Errors
-    /// They cannot be used.
+    /// The files cannot be used.
     pub fn new<'a>(
         what: &'static str,
         files: impl IntoIterator<Item = &'a Path>,
