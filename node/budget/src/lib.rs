@@ -49,7 +49,7 @@ struct Waiter {
     waker: Waker,
 }
 
-/// A place in an owner's queue, until it is dropped.
+/// A waiting request's place in its owner's queue. Dropping it leaves the queue.
 struct Place<'a>(&'a Share, u64);
 
 impl fmt::Debug for Budget {
@@ -81,7 +81,8 @@ impl Budget {
         self.0.lock().used
     }
 
-    /// Changes the size of a budget that nobody waits for. Permits beyond it stay valid.
+    /// Changes the budget's size. Call it only while no request waits. Existing permits stay valid,
+    /// even if they exceed the new size.
     fn resize(&self, bytes: usize) {
         self.0.lock().total = bytes;
     }
@@ -124,7 +125,8 @@ impl State {
 }
 
 impl Share {
-    /// `None` if the bytes do not fit, or if this owner has earlier requests waiting.
+    /// Takes the bytes without waiting. Returns `None` if they do not fit, or if this owner has
+    /// earlier requests waiting.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
         let mut state = self.budget.0.lock();
         (!state.waiting.contains_key(&self.owner) && state.fits(&self.owner, bytes))
@@ -176,12 +178,13 @@ impl Share {
         self.budget.0.lock().fits(&self.owner, bytes)
     }
 
-    /// Whether this owner waits for the budget, or one that holds less of it does.
+    /// Whether a request is waiting, either from this owner or from an owner that holds fewer
+    /// bytes.
     pub fn is_contended(&self) -> bool {
         self.budget.0.lock().is_contended(&self.owner)
     }
 
-    /// Whether this owner holds at least as much as is free.
+    /// Whether this owner holds at least as many bytes as the budget has free.
     fn holds_most(&self) -> bool {
         let state = self.budget.0.lock();
         let held = state.held.get(&self.owner).copied().unwrap_or(0);

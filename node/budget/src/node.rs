@@ -8,15 +8,15 @@ const PATTERN_THREADS: usize = 2;
 
 /// Budgets for a protocol that calls the service once per request, such as Kafka's.
 pub struct RequestBudgets {
-    /// Requests being handled.
+    /// Memory for requests that are being handled.
     pub requests: Budget,
-    /// Requests that wait for messages.
+    /// Memory for requests that wait for messages.
     pub waiting: Budget,
-    /// Data that throttled connections send during their pauses.
+    /// Memory for the data that connections send while they are throttled.
     pub read_ahead: Budget,
-    /// Responses, except those covered by the send budget.
+    /// Memory for responses, except those covered by the send budget.
     pub responses: Budget,
-    /// Consumer groups in memory.
+    /// Memory for the state of consumer groups.
     pub groups: Budget,
     /// Threads that compress, decompress or encode a large response.
     pub threads: Budget,
@@ -43,15 +43,15 @@ impl RequestBudgets {
 /// budgets.
 #[derive(Clone, Debug)]
 pub struct SessionBudgets {
-    /// Messages that are still arriving.
+    /// Memory and disk space for messages that are still arriving.
     pub uploads: Uploads,
-    /// Small publishes, until they are stored.
+    /// Memory for small publishes, held until they are stored.
     pub small: Budget,
-    /// Large publishes.
+    /// Memory for large publishes.
     pub large: Budget,
-    /// Open transactions.
+    /// Memory for open transactions.
     pub transactions: Budget,
-    /// Deliveries not yet written to their clients.
+    /// Memory for deliveries that are not yet written to their clients.
     pub deliveries: Budget,
 }
 

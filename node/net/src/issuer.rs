@@ -9,7 +9,8 @@ use quorate_service::access::jwt::Fetched;
 
 /// How often to fetch the keys, unless a token with an unknown key triggers an earlier fetch.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-/// The minimum time between two fetches, whatever tokens clients send.
+/// The minimum time between two fetches of the keys, even if tokens with unknown keys keep
+/// arriving.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(10);
 

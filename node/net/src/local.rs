@@ -18,8 +18,8 @@ const BUFFER_BYTES: usize = 256 * 1024;
 pub struct GatewayPort {
     /// The gateway's listener, which uses the client port's TLS settings.
     pub listener: Box<dyn Listener>,
-    /// Connects to this node, which authenticates and forwards the requests like those of any other
-    /// client.
+    /// Opens connections to this node. The node authenticates and forwards their requests like
+    /// those of any other client.
     pub node: Local,
 }
 

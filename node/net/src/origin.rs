@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use http::HeaderMap;
 use http::header::{HOST, ORIGIN};
 
-/// Checks a `Host` header, to prevent DNS rebinding. Besides `hosts`, it allows IP addresses and
-/// names under `localhost`, because they involve no DNS lookup.
+/// Checks a `Host` header, to prevent DNS rebinding. Allows the names in `hosts`. Also allows IP
+/// addresses and names under `localhost`, since neither involves a DNS lookup.
 pub fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
     let name = host
         .rsplit_once(':')
@@ -19,7 +19,7 @@ pub fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
         || hosts.iter().any(|known| known.eq_ignore_ascii_case(&name))
 }
 
-/// Whether a request comes from no web site, from the node's own, or from an allowed one.
+/// Whether a request's origin is allowed: it has none, is the node's own site, or is in `allowed`.
 pub fn is_allowed_origin(allowed: &[String], headers: &HeaderMap) -> bool {
     let text = |name: &str| {
         headers
@@ -35,7 +35,8 @@ pub fn is_allowed_origin(allowed: &[String], headers: &HeaderMap) -> bool {
         host.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
     };
     let is_own = match text("sec-fetch-site") {
-        // The browser's own verdict holds even behind a proxy that rewrites `Host`.
+        // Trust the browser's `Sec-Fetch-Site` header. It stays correct even behind a proxy that
+        // rewrites `Host`.
         Some("same-origin") => true,
         Some("none") | None => origin.is_none_or(is_own_host),
         Some(_) => false,

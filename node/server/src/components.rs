@@ -31,7 +31,8 @@ pub struct Components {
     pub on_fatal: OnFatal,
     /// Collects the spans of traced messages, if tracing is enabled.
     pub traces: Option<Arc<dyn Traces>>,
-    /// Fetches the backup that a new cluster begins with, if this node founds one.
+    /// Fetches a backup to restore as the cluster's initial state, if this node founds a new
+    /// cluster.
     pub first_backup: Option<Arc<dyn Fn() -> BackupBytes + Send + Sync>>,
     /// The format versions that this build reads and writes: [`Versions::OWN`], unless a test
     /// simulates another release.

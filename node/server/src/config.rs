@@ -15,7 +15,7 @@ use quorate_tls::Identity;
 pub use kafka::KafkaListeners;
 pub use quorate_service::cluster::settings::{REPLICAS_PER_NODE_MAX, Sharding, split_addr};
 
-/// The placeholder for the first token's hash if its file does not exist. It matches no token.
+/// Stands in for the first token's hash when the token file does not exist. It matches no token.
 pub const MISSING_TOKEN: [u8; 32] = [0; 32];
 
 /// A node's settings. Its dependencies are in [`crate::Components`].
@@ -31,16 +31,17 @@ pub struct Config {
     pub peer_addr: String,
     /// `host:port` of the HTTP port, for health probes and metrics.
     pub http_addr: String,
-    /// `host:port` for the AMQP gateway, which takes its listener with
+    /// `host:port` for the AMQP gateway. The gateway gets the bound listener from
     /// [`crate::Node::take_amqp_port`].
     pub amqp_addr: Option<String>,
-    /// `host:port` for the MQTT gateway, which takes its listener with
+    /// `host:port` for the MQTT gateway. The gateway gets the bound listener from
     /// [`crate::Node::take_mqtt_port`].
     pub mqtt_addr: Option<String>,
-    /// `host:port` for the STOMP gateway, which takes its listener with
+    /// `host:port` for the STOMP gateway. The gateway gets the bound listener from
     /// [`crate::Node::take_stomp_port`].
     pub stomp_addr: Option<String>,
-    /// The ports of the Kafka gateway, which takes them with [`crate::Node::take_kafka_ports`].
+    /// The ports of the Kafka gateway. The gateway gets the bound listeners from
+    /// [`crate::Node::take_kafka_ports`].
     pub kafka: KafkaListeners,
     /// Settings of the HTTP API, which is served on `http_addr`.
     pub http: crate::http::Settings,
@@ -59,8 +60,9 @@ pub struct Config {
     pub rejoin: bool,
     /// The UID of the node's Kubernetes pod, if any.
     pub pod_uid: Option<String>,
-    /// While this node leads, it triggers compaction on a member whose state has more than this
-    /// many bytes of free pages, and more free pages than used ones. 0 disables it.
+    /// The threshold for automatic compaction. As leader, this node compacts a member's state once
+    /// its free pages exceed both this many bytes and its used pages. 0 disables automatic
+    /// compaction.
     pub compact_above_bytes: u64,
     /// Zones, data nodes and the placement of data shards.
     pub sharding: Sharding,
@@ -121,8 +123,8 @@ pub const MAP_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub const MAP_BYTES_MAX: u64 = 16 << 40;
 /// The minimum disk reserve, in bytes.
 pub const DISK_RESERVE_BYTES_MIN: u64 = 1024 * 1024;
-/// The minimum time after which a log counts as stalled. It covers two progress checks; with less,
-/// every write would look like a stall.
+/// The minimum of `raft.log_stall_after`. It spans two checks of the log's progress. With a shorter
+/// time, every write would look like a stall.
 pub const LOG_STALL_AFTER_MIN: Duration = Duration::from_millis(500);
 
 /// The valid range of `raft.election_ms_max`. A shorter timeout expires before any network round
@@ -398,8 +400,8 @@ impl Config {
         self.bootstrap.iter().any(|(name, _)| *name == self.name)
     }
 
-    /// Checks that this node's peer address matches its bootstrap entry, by which the other initial
-    /// members find it.
+    /// Checks that this node's advertised peer address matches its bootstrap entry. The other
+    /// initial members connect to the address in that entry.
     pub(crate) fn check_bootstrap_address(&self) -> Result<(), Invalid> {
         let is_listed = |addr| {
             self.bootstrap
@@ -446,9 +448,9 @@ impl Config {
     }
 
     /// The peer address to advertise: the configured one, else the bootstrap entry, else the listen
-    /// address (`None` if that is a wildcard). The bootstrap list dates from the first start, so a
-    /// node that now listens on another port of a specific host has moved, and advertises its
-    /// listen address.
+    /// address (`None` if that is a wildcard). The bootstrap entry dates from the first start, and
+    /// may be outdated. It is ignored if the node now listens on a specific host with a different
+    /// port.
     pub fn advertised_peer_addr(&self, bound_port: u16) -> Option<String> {
         if self.advertise_peer_addr.is_some() {
             return self.advertise_peer_addr.clone();

@@ -16,7 +16,7 @@ use crate::config::Config;
 
 /// How often to check the data directory and its volume.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Limits a transaction to this fraction (1/n) of the memory map, because a transaction needs new
+/// Limits a storage transaction to this fraction (1/n) of the memory map. A transaction needs new
 /// pages before it frees the old ones.
 const MAP_DIVISOR: u64 = 16;
 
@@ -68,8 +68,7 @@ pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId)
         map: map_size(config),
         flush_bytes: (defaults.flush_bytes / buffer_divisor(shard))
             .min(config.map_bytes_max / MAP_DIVISOR),
-        // The state's reserve is separate, because it cannot use the space in the log's free
-        // segments.
+        // The state needs its own disk reserve: it cannot use the space in the log's free segments.
         reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_DIVISOR,
         on_fatal: parts.on_fatal.clone(),
         ..defaults

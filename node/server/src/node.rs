@@ -68,8 +68,8 @@ struct GatewayPorts {
     kafka: Vec<KafkaPort>,
 }
 
-/// The servers and other parts that run during startup. Dropping it stops the servers if startup
-/// fails partway.
+/// The servers and other components that already run during startup. If startup fails partway,
+/// dropping this value stops the servers.
 struct Started {
     stop: CancellationToken,
     servers: Mutex<Vec<JoinHandle<()>>>,
@@ -163,8 +163,8 @@ impl Node {
         };
         let keeper = Keeper::new(base.clone(), dir.clone(), end.clone(), budget);
         tasks.push(tokio::spawn(keeper.clone().run(keeper.open_all().await?)));
-        // A data node needs its own watcher for the root directory. On other nodes, the replica of
-        // shard 0 watches it.
+        // The replica of shard 0 normally watches the data directory. A data node has no such
+        // replica, so it starts a separate watcher.
         if first.is_none() {
             let watch = Watch::start_without_replica(&dir, &base.parts.disk);
             tasks.push(disk::watch(watch, &base.parts, base.stop.clone()));
@@ -266,8 +266,8 @@ impl Node {
     pub async fn drain(&self) {
         self.draining.cancel();
         self.base.peer_api.drain_all(true).await;
-        // Wait for the requests in flight. They are answered once the next leader commits their
-        // entries, so the peer port must stay open until then.
+        // Wait for the requests in flight. Their entries are committed by the next leader, so the
+        // peer port must stay open until the requests are answered.
         let _ = tokio::time::timeout(FINISH_TIMEOUT, self.base.service.join()).await;
     }
 
@@ -340,8 +340,8 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
     let directory = base.service.directory();
     let note_pod = || pod::record_uid(&dir, base.config.pod_uid.as_deref());
     match &first {
-        // The node learned of its removal before this start, so stop again. As the only voter in
-        // its own membership, it would not poll the others and rediscover the removal.
+        // The node learned of its removal before this start, so stop again. It might not rediscover
+        // the removal: if it is the only voter in its own membership, it polls nobody.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
@@ -360,8 +360,9 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
         directory.mark_caught_up();
     };
     if first.is_none() {
-        // A data node's stored catalogue does not show whether it was removed while it was down, so
-        // record the pod only after shard 0 has confirmed the node.
+        // Record the pod only after shard 0 has confirmed that this node is still in the cluster. A
+        // data node may have been removed while it was down, and its stored catalogue would not
+        // show that.
         return futures::future::join(directory.await_confirmed().map(|()| note_pod()), ready)
             .map(drop)
             .await;
@@ -573,7 +574,8 @@ async fn resolve_identity(
     if config.bootstrap.is_empty() && seeds.is_empty() {
         return Err(StartError::NoCluster);
     }
-    // A node that once had data must not found a cluster, which would silently start empty.
+    // A node whose data was set aside must not found a cluster. The new cluster would silently
+    // start empty.
     let founding = match !config.is_a_first_member() || dir.has_set_aside() {
         true => Founding::Late,
         false => {
@@ -686,7 +688,8 @@ async fn start_shard_zero(
         .is_some_and(|(name, _)| *name == config.name)
         && me.node_id == 1;
     if is_founder && !first.shard.replica.is_initialized().await? {
-        // The other listed nodes then find a cluster, and join it as data nodes.
+        // Only the first `count` bootstrap nodes become voters. The others find the cluster already
+        // formed, and join it as data nodes.
         let count = config.sharding.first_voters(config.bootstrap.len());
         let count = count.unwrap_or(usize::MAX);
         let members = formation

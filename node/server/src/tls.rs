@@ -25,7 +25,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The transports of a node.
 pub(crate) struct Ports {
     pub(crate) clients: Arc<dyn Transport>,
-    /// Like `clients`, but ignores ALPN, in which browsers and MQTT clients do not offer HTTP/2.
+    /// Like `clients`, but ignores ALPN, because browsers and MQTT clients do not offer HTTP/2.
     pub(crate) gateways: Arc<dyn Transport>,
     /// Serves the HTTP port. Its outgoing connections are not encrypted.
     pub(crate) http: Arc<dyn Transport>,
@@ -74,8 +74,8 @@ impl Ports {
         let clients =
             for_clients(tls.client_ca.clone(), HTTP_2).map_err(invalid("tls-client-ca"))?;
         let gateways = for_clients(tls.client_ca.clone(), b"").map_err(invalid("tls-client-ca"))?;
-        // Health probes have no certificate, so the HTTP port accepts anyone and only the HTTP API
-        // requires one.
+        // Health probes have no client certificate, so the TLS handshake on the HTTP port accepts
+        // anyone. The HTTP API checks for a certificate itself.
         let http = Acceptor::for_anyone(
             identity.clone(),
             tls.client_ca.clone(),

@@ -23,7 +23,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::Permit;
 use space::{SHORT_BYTES_MAX, SMALL_BYTES_MAX};
 
-/// While space is scarce, an upload may fall this far behind [`BYTES_PER_SECOND_MIN`].
+/// How far an upload may fall behind the rate [`BYTES_PER_SECOND_MIN`] while memory or spool space
+/// is scarce.
 const LAG_MAX: Duration = Duration::from_secs(3);
 const BYTES_PER_SECOND_MIN: u32 = 256 << 10;
 /// How soon a sender must continue after the node has made it wait. A live sender's bytes are in
@@ -37,10 +38,10 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Why an upload has failed. Nothing of its message was stored.
 #[derive(Debug, thiserror::Error)]
 pub enum UploadError {
-    /// Its sender is too slow, and space is scarce.
+    /// The client sends too slowly, and other uploads need the space that this one holds.
     #[error("a message arrives too slowly, and the node needs its space for others")]
     Overdue,
-    /// The protocol's time limit has ended a wait for space.
+    /// The upload timed out while waiting for memory or spool space.
     #[error("this node's memory limit for partially received requests is reached")]
     Full,
     /// The spool cannot be written or read.
@@ -57,9 +58,9 @@ pub enum UploadError {
 /// What is known about the size of a message.
 #[derive(Clone, Copy)]
 pub enum Size {
-    /// The sender has announced it.
+    /// The sender has announced the exact size.
     Exactly(usize),
-    /// The caller enforces this limit.
+    /// Only an upper limit is known. The caller enforces the limit.
     AtMost(usize),
 }
 
@@ -74,9 +75,10 @@ impl Size {
 pub struct Upload {
     share: UploadShare,
     size: Size,
-    /// The bytes that follow those in the spool.
+    /// The received bytes that are in memory. They follow any bytes that were spooled to disk.
     buffer: Vec<u8>,
-    /// Covers the buffer. Without it, the buffer keeps less than a block between calls.
+    /// The memory reserved for `buffer`. If `None`, `buffer` keeps less than one spool block
+    /// between calls.
     memory: Option<Permit>,
     spooled: Option<Spooled>,
     /// When the sender will have fallen too far behind the minimum rate.
@@ -89,7 +91,7 @@ struct Spooled {
 }
 
 impl UploadShare {
-    /// Begins a message. Nothing is held yet.
+    /// Begins the upload of a message, without reserving any space yet.
     pub fn begin(&self, size: Size) -> Upload {
         Upload {
             share: self.clone(),
@@ -150,7 +152,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Waits for the sender.
+    /// Awaits `read`, a read from the sender, unless the upload becomes overdue first.
     ///
     /// # Errors
     /// The upload [is overdue](Self::is_overdue) first.
@@ -185,7 +187,8 @@ impl Upload {
         self.deadline = self.deadline.max(postponed.min(resumed));
     }
 
-    /// Returns the complete message. The caller must hold the memory for it.
+    /// Returns the complete message, including any spooled part. The caller must already have
+    /// reserved memory for the whole message.
     ///
     /// # Errors
     /// The spool cannot be read.
@@ -210,7 +213,8 @@ impl Upload {
         self.deadline = (self.deadline + earned).min(Instant::now() + LAG_MAX);
     }
 
-    /// Whether the buffer may keep `more` bytes. Takes the memory for them if it is free.
+    /// Tries to reserve memory for `more` bytes in the buffer, without waiting. Returns whether the
+    /// bytes are covered.
     fn try_reserve_memory(&mut self, more: usize) -> bool {
         let needed = self.buffer.len() + more;
         if self.memory.as_ref().is_some_and(|it| it.bytes >= needed) {
@@ -256,12 +260,14 @@ impl Upload {
         Ok(())
     }
 
-    /// `None` means that the upload has got the memory for all its remaining bytes instead.
+    /// Waits for spool space, and returns its permit. Returns `None` if memory for the rest of the
+    /// upload was reserved first.
     async fn wait_for_disk_or_memory(&mut self, disk_bytes: usize) -> Option<Permit> {
         let rest = self.size.max() - self.spooled_bytes();
         let budget = match self.size {
             Size::Exactly(_) => self.share.memory_for(rest),
-            // Such an upload may hold short memory, so waiting for more of it could deadlock.
+            // An upload of unknown size may already hold memory from the budget for short uploads.
+            // Waiting on that budget could deadlock, so use the budget for long uploads.
             Size::AtMost(_) => self.share.memory_for(usize::MAX),
         };
         let mut memory = pin!(budget.acquire(rest));

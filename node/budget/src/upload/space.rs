@@ -70,7 +70,7 @@ impl Uploads {
         }))
     }
 
-    /// Sets the spool, unless there is one. Without it, uploads wait for memory.
+    /// Sets the disk spool, unless one is already set. Without a spool, uploads wait for memory.
     pub fn set_spool(&self, spool: impl Spool + 'static) {
         self.0.spool.get_or_init(|| Box::new(spool));
     }
@@ -110,7 +110,8 @@ impl UploadShare {
         })
     }
 
-    /// The spool's budget, limited to half of the disk space that would be free without it.
+    /// Resizes the spool's disk budget, and returns this owner's share. The budget is at most half
+    /// of the disk space that would be free if the spool were empty.
     fn current_disk_share(&self) -> Share {
         let Space { disk, spool, .. } = &*self.space;
         let free = spool.get().map_or(0, |spool| spool.free_bytes());
@@ -124,7 +125,8 @@ impl UploadShare {
         (self.current_disk_share().try_acquire(bytes)).filter(|it| it.bytes == bytes)
     }
 
-    /// Whether the owner holds as much of the spool as is free, or an upload has found it full.
+    /// Whether spool space is scarce. It is if this owner holds at least as much as remains free,
+    /// or if an upload found the spool full and now waits for memory.
     pub(super) fn is_spool_scarce(&self) -> bool {
         let Space {
             small, short, long, ..

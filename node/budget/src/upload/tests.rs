@@ -8,7 +8,7 @@ use super::*;
 
 const MIB: usize = 1 << 20;
 
-/// A spool on a disk of this size.
+/// An in-memory spool. The second field is the size of the simulated disk.
 #[derive(Clone)]
 struct FakeSpool(Arc<Mutex<BTreeMap<u64, Vec<u8>>>>, usize);
 
@@ -32,7 +32,7 @@ impl Spool for FakeSpool {
     }
 }
 
-/// Has memory for one upload of 2 MiB, and a spool of 8 MiB.
+/// Creates upload space with enough memory for one 2 MiB upload, and a spool that may use 8 MiB.
 fn uploads() -> (Uploads, FakeSpool) {
     let uploads = Uploads::new(MIB, 3 * MIB);
     let spool = FakeSpool(Arc::default(), 16 * MIB);

@@ -26,8 +26,8 @@ use super::Protocol;
 use crate::listen::slots::Slots;
 use crate::listen::{Guarded, HTTP2_PREFACE_BYTES};
 
-/// The first bytes of a handshake, for each [`Protocol`]. Raft's connections begin with the HTTP/2
-/// preface, whose first byte is different.
+/// The first bytes of a forwarding handshake, for each [`Protocol`]. The first byte tells them
+/// apart from a Raft connection, which begins with the HTTP/2 preface.
 const MAGIC: [[u8; 4]; 2] = [*b"FWD1", *b"FWH1"];
 const CONFIRMED: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,8 +88,8 @@ pub fn split(
             None
         }
     };
-    // Connection slots already limit concurrent handshakes. A lower limit here could keep a new
-    // connection from evicting one that sends nothing.
+    // No concurrency limit is needed, because connection slots already limit the handshakes. A
+    // lower limit here could keep a new connection from evicting a silent connection.
     let raft_connections = incoming
         .map(classify)
         .buffer_unordered(usize::MAX)
@@ -106,8 +106,8 @@ async fn accept(
     if Some(leader) != me {
         return Err(io::Error::other("it is meant for another node or cluster"));
     }
-    // Trust a forwarded certificate user only over TLS, which proves that the sender is a member.
-    // Without TLS, no client has a certificate anyway.
+    // Trust a forwarded user name only over TLS, because only TLS proves that the sender is a
+    // member. Without TLS, clients have no certificates, so there is no name to forward.
     if user.is_some() && !io.is_encrypted() {
         return Err(io::Error::other(
             "it names a user, but the peer port has no TLS",

@@ -38,8 +38,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping node still relays the answers to requests in flight.
 const RELAY_AFTER_STOP: Duration = Duration::from_secs(1);
 
-/// One client connection's links to the leaders that its requests are forwarded to, by shard. They
-/// close with the client connection.
+/// The links over which one client connection's requests are forwarded: one per shard, to that
+/// shard's leader. The links close with the client connection.
 #[derive(Default)]
 pub struct Upstream(parking_lot::Mutex<BTreeMap<u32, Arc<Mutex<Option<Link>>>>>);
 
@@ -149,8 +149,8 @@ impl Link {
     }
 }
 
-/// A request body that stalls when the node stops. Ending it would pass a truncated body off as
-/// complete.
+/// A request body that stalls when the node stops. If the body ended instead, the leader would take
+/// a truncated request for a complete one.
 struct UntilStopping(Body, CancellationToken);
 
 impl http_body::Body for UntilStopping {

@@ -26,13 +26,13 @@ pub use link::{Lost, Relayed, Upstream};
 
 /// The timeout for finding the leader and connecting to it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for a new leader after failing to connect to the current one, which has
-/// probably failed.
+/// How long to wait for a new leader after a failed attempt to connect to the current leader.
 const SUCCESSOR_WAIT: Duration = Duration::from_millis(250);
-/// The limit on concurrent handshakes. Each takes a slot on the leader's peer port, and a burst of
-/// them must not evict Raft's connections there.
+/// The limit on concurrent forwarding handshakes. Each handshake takes a connection slot on the
+/// leader's peer port, so a burst could evict Raft's connections there.
 const HANDSHAKES_MAX: usize = 16;
-/// Marks a request that was forwarded by a node without a replica, which can only guess the leader.
+/// Marks a request that was forwarded by a node without a replica of the shard. Such a node can
+/// only guess the leader, so the request may be forwarded once more.
 const GUESSED_HEADER: &str = "x-quorate-leader-guessed";
 
 /// Forwards requests to a shard's leader. Clones share the same limits.
@@ -101,8 +101,8 @@ impl Forwarder {
         self.0.service.has_replica(shard)
     }
 
-    /// Sends a request to a shard's leader. If `only_to` is set, the request is sent only if it
-    /// matches the leader's client address.
+    /// Sends a request to a shard's leader. If `only_to` is set, the request is sent only if the
+    /// leader's client address equals `only_to`.
     pub async fn forward(
         &self,
         mut request: Request<Body>,

@@ -15,8 +15,8 @@ use tokio::time::{Instant, Sleep};
 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Counts the starts and ends of a connection's requests, so the count is odd while a request is
-/// being handled.
+/// Counts both the starts and the ends of a connection's requests. An odd count means that a
+/// request is being handled.
 #[derive(Clone, Default)]
 pub(super) struct HeadTracker(Arc<AtomicU64>);
 
@@ -59,7 +59,8 @@ impl Drop for RequestGuard {
 pub(super) struct HeadTimeoutIo<T> {
     io: T,
     heads: HeadTracker,
-    /// The request counter's value, and the time, when the current request head began to arrive.
+    /// When the current request head began to arrive, with the value of the request counter at that
+    /// time.
     begun: Option<(u64, Instant)>,
     /// The timer for the deadline, created only if a request head does not arrive in one piece.
     timer: Option<Pin<Box<Sleep>>>,

@@ -35,8 +35,8 @@ struct HealthState {
     service: Service,
     /// The connection slots of all ports.
     connections: Vec<Slots>,
-    /// Whether queue metrics require a token. Set if clients need a certificate, because a scraper
-    /// connects without one.
+    /// Whether queue metrics require a token. Set if clients must present a certificate. Scrapers
+    /// connect without a certificate, so they need a token instead.
     only_by_token: bool,
     acceptors: Vec<Arc<Acceptor>>,
 }

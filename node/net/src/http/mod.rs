@@ -28,7 +28,8 @@ use super::listen::{self, Guarded};
 use complete::CheckedBody;
 use head::HeadTracker;
 
-/// The limit on a request's line and headers, which can carry a message's key and headers.
+/// The size limit on a request's line and headers. It is generous because they can carry a
+/// message's key and headers.
 const HEAD_BYTES_MAX: u32 = 128 * 1024;
 const HEADERS_MAX: usize = 128;
 /// The HTTP/2 flow-control window.
@@ -37,9 +38,9 @@ const WINDOW_BYTES: u32 = 1024 * 1024;
 const STREAMS_MAX: u32 = 16;
 const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Accepts connections on the HTTP port. When its `own` slots are full, it borrows from `clients`
-/// while those are less than half full. Otherwise a burst of new connections would evict each other
-/// before their first requests are read.
+/// Accepts connections on the HTTP port. When the `own` slots are full, a connection borrows a slot
+/// from `clients`, provided that `clients` is less than half full. Without borrowing, the
+/// connections of a burst would evict each other before their first requests are read.
 pub fn incoming(
     listener: Box<dyn Listener>,
     own: Slots,

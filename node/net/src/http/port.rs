@@ -27,7 +27,7 @@ pub type Routes = fn(Port) -> axum::Router;
 pub struct Settings {
     /// Whether the API and the console are served.
     pub is_enabled: bool,
-    /// Host names, besides loopback, under which a cluster without users is served.
+    /// While the cluster has no users, the API is served only under these host names and loopback.
     pub hosts: Vec<String>,
     /// Origins whose pages may call the API.
     pub cors_origins: Vec<String>,

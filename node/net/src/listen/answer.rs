@@ -17,7 +17,7 @@ use tonic::body::Body;
 
 use super::slots::Call;
 
-/// The reservation of send budget (memory for unread responses) for a unary response, stored in the
+/// Reserves send budget (memory for unread responses) for a unary response. It is stored in the
 /// response's extensions.
 #[derive(Clone)]
 pub struct Whole {
@@ -40,7 +40,7 @@ pub(crate) struct TrackedBody {
     taker: Option<Taker>,
     /// Whether the last poll yielded a frame.
     yielded_frame: bool,
-    /// Held until the client has read the response.
+    /// The response's share of the send budget, held until the client has read the response.
     permit: Option<Whole>,
     /// The part of a large frame that the transport has not been given yet.
     rest: Bytes,
@@ -86,10 +86,10 @@ impl TrackedBody {
         })
     }
 
-    /// Yields the next frame, or the next piece of a large frame; the pieces let the node see the
-    /// client's progress. Polling the inner body releases the previous frame's budget, and hyper
-    /// polls as soon as it has queued a frame of any size. So this waits until a large frame is
-    /// written before it polls the inner body again.
+    /// Yields the next frame. A large frame is yielded in pieces, so that the node sees the
+    /// client's progress. The inner body is not polled again until a large frame is fully written,
+    /// because that poll releases the frame's budget. hyper alone would poll as soon as it has
+    /// queued the frame.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.rest.is_empty() {
             if let Some(written) = &mut self.written {

@@ -14,7 +14,7 @@ pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Below this open file limit, the node logs a warning.
 const LOW_OPEN_FILES: u64 = 4096;
 
-// A common open file limit is 1024, and enough of it must remain for clients.
+// The reserve must leave enough descriptors for clients under the common open file limit of 1024.
 const _: () = assert!(RESERVED < 512);
 
 /// What each data shard replica needs: (inbound peer connections, total file descriptors).

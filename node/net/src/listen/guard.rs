@@ -40,7 +40,7 @@ pub struct Guarded {
     slot: Arc<Slot>,
     user: Option<Arc<str>>,
     is_forwarded: bool,
-    /// A byte that the next read returns first.
+    /// The byte that `peek` took from the stream. The next read returns it first.
     peeked: Option<u8>,
     /// Tracks the deadline for the connection's first bytes; `None` once they have arrived.
     greeting: Option<Greeting>,
@@ -146,8 +146,9 @@ impl AsyncRead for Guarded {
 }
 
 impl AsyncWrite for Guarded {
-    /// Writes check for eviction too, so that a connection that is no longer read still closes. An
-    /// earlier read has registered the waker.
+    /// Fails if the connection was evicted, so that it closes even if the server no longer reads
+    /// from it. No waker for the eviction is registered here, because an earlier read registered
+    /// one.
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -237,8 +238,8 @@ mod tests {
         assert!(more.is_err(), "it still waits");
     }
 
-    /// When a client stops reading, the server stops reading from it too, so only a write can
-    /// notice the eviction.
+    /// When a client stops reading, the server stops reading that client's requests. Only a write
+    /// can then notice that the connection was evicted.
     #[tokio::test(start_paused = true)]
     async fn write_fails_after_the_server_evicts_the_connection() {
         let slots = Slots::new("tests", 1);

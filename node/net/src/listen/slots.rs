@@ -107,8 +107,8 @@ impl Slots {
         self.acquire_with_signal(Arc::default())
     }
 
-    /// Moves a connection here from another port's slots, and returns its new slot. Fails like
-    /// [`Self::take`].
+    /// Moves a connection from another port's slots to these, and returns its new slot. Returns
+    /// `None` if every connection here is busy, like [`Self::take`].
     pub fn adopt(&self, slot: &Arc<Slot>) -> Option<Arc<Slot>> {
         if Arc::ptr_eq(&slot.pool, &self.0) {
             return Some(Arc::clone(slot));

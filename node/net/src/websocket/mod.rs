@@ -76,8 +76,8 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
 }
 
 impl Rules {
-    /// Whether the request's `Origin` may connect: it is absent, listed, or the node's own. The
-    /// last case also needs a known `Host`, to prevent DNS rebinding.
+    /// Whether the request's `Origin` is allowed: it is absent, listed in `origins`, or the node's
+    /// own. The node's own origin also needs an allowed `Host`, to prevent DNS rebinding.
     fn allows_origin(&self, headers: &HeaderMap) -> bool {
         let text = |name| headers.get(name).map(|it| it.to_str().unwrap_or("null"));
         text(ORIGIN).is_none_or(|origin| self.origins.iter().any(|it| it == origin))
@@ -146,7 +146,8 @@ struct Stream {
 }
 
 impl Stream {
-    /// Queues a close frame, which the connection's shutdown sends.
+    /// Queues a close frame, and returns `reason` as an error. The frame is sent when the
+    /// connection shuts down.
     fn refuse(&mut self, code: CloseCode, reason: String) -> io::Error {
         tracing::info!(reason, "closing a WebSocket");
         let frame = CloseFrame {

@@ -1,5 +1,5 @@
-//! Cuts incoming WebSocket messages into small binary ones (slices). The WebSocket library buffers
-//! each message whole, and that memory is outside the node's budgets.
+//! Cuts incoming WebSocket messages into small binary messages, called slices. Otherwise the
+//! WebSocket library would buffer each whole message, outside the node's memory budgets.
 
 use std::io::{self, Cursor};
 use std::pin::Pin;
@@ -15,13 +15,15 @@ pub(super) const SLICE_BYTES: usize = 4096;
 
 pub(super) struct Sliced<T> {
     io: BufReader<T>,
-    /// `None` during the handshake, which passes unchanged.
+    /// Cuts frames into slices. It is `None` during the HTTP handshake, so that the handshake's
+    /// bytes pass through unchanged.
     slicer: Option<Slicer>,
 }
 
 #[derive(Default)]
 struct Slicer {
-    /// Whether text messages stay text, which the caller then refuses.
+    /// Whether text messages are left as text, so that the caller can refuse them. Otherwise they
+    /// are converted to binary.
     keeps_text: bool,
     /// The received part of the next frame's header.
     received: Vec<u8>,

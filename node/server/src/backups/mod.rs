@@ -26,8 +26,8 @@ use tokio::time::timeout;
 
 /// How long to wait before retrying a failed backup, unless the next backup is due earlier.
 const RETRY: Duration = Duration::from_secs(60);
-/// A shard split triggers a backup once no further split has followed for this long. One backup per
-/// split in a series would push the older backups out of retention.
+/// How long after the last shard split to take a backup. Without this delay, a series of splits
+/// would cause one backup each, and push the older backups out of retention.
 const SPLITS_SETTLE: Duration = Duration::from_secs(30);
 
 /// The bytes of a backup, or the error that ended it.
@@ -52,7 +52,7 @@ pub struct Schedule {
     pub store: Arc<dyn BackupStore>,
     /// The interval between two backups.
     pub every: Duration,
-    /// The number of backups to keep; 0 keeps all.
+    /// The number of backups to keep. 0 keeps all.
     pub keep: usize,
     /// The write rate limit. 0 means unlimited.
     pub bytes_per_second: u64,
@@ -92,7 +92,7 @@ impl Schedule {
     ) -> Result<Duration, String> {
         let context = service.admit_node(String::new()).map_err(error_message)?;
         let prefix = format!("{}-", hex(&shard.replica.me().cluster_id));
-        // One object with an odd name can fail a listing, and that must not stop the backups.
+        // Back up even if the listing fails. A single object with an odd name can make it fail.
         let names = self.store.list().await.unwrap_or_else(|error| {
             tracing::warn!(
                 "failed to list the backups; backing up now, and deleting none: {error}"

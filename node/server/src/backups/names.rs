@@ -7,7 +7,8 @@ use jiff::Timestamp;
 pub const PARTIAL: &str = ".partial";
 const SUFFIX: &str = ".backup";
 
-/// The file name of a backup. It has no colons, which some file systems reject.
+/// The file name of a backup. Colons in the time are replaced, because some file systems reject
+/// them.
 pub(super) fn backup_name(time_ms: u64, prefix: &str) -> String {
     let time = i64::try_from(time_ms)
         .ok()

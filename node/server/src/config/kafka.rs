@@ -3,7 +3,7 @@
 use super::{Invalid, is_wildcard, split_addr};
 
 /// Listeners for Kafka clients. Every node must have the same number of listeners, in the same
-/// order, because a client is given each node's address for the listener that it connected to.
+/// order. A client that connects to the nth listener is given the nth address of every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaListeners {
     /// `host:port` to listen on.

@@ -21,9 +21,9 @@ use crate::components::Components;
 use crate::config::Config;
 use crate::start_error::StartError;
 
-/// Creates the data directory of `config`, which must be new, from the directories of a stopped
-/// cluster. The old directories are only read. Unless `allow_minority` is set, they must cover a
-/// majority of the voters, which guarantees that every committed entry is present.
+/// Creates a new data directory for `config` from the directories of a stopped cluster. The old
+/// directories are only read. Unless `allow_minority` is set, they must include a majority of the
+/// voters, so that no committed entry is missing.
 ///
 /// # Errors
 /// The directories are too few, in use or corrupt, or their last entries cannot be replayed
@@ -55,7 +55,8 @@ pub async fn convert(
 
 /// Opens the old directories, and returns the node that would win an election among them.
 fn most_up_to_date_node(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartError> {
-    // Deduplicate, since opening a directory twice would fail on its own lock.
+    // Deduplicate the paths. Opening a directory a second time would fail, because the first open
+    // holds its lock.
     let from: BTreeSet<PathBuf> = from
         .iter()
         .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
@@ -142,9 +143,9 @@ async fn import_legacy_data(
     restore::finish_restore(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
-/// Applies an entry that a crash left unapplied in the old log. Fails if a command is rejected:
-/// limits are tighter now and the log records no responses, so the old release may have confirmed
-/// that command.
+/// Applies an entry that a crash left unapplied in the old log. Fails if one of its commands is
+/// rejected now. The old release had looser limits and may have confirmed that command, but the log
+/// does not record responses.
 fn replay(
     writer: &mut StateWriter<'_>,
     parts: &Components,

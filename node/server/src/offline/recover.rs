@@ -35,8 +35,8 @@ pub async fn recover_shard(
     recover_shard_above_floor(config, parts, shard, 0).await
 }
 
-/// Like [`recover_shard`], but new message positions and lease tokens start above `floor`, where
-/// those of an earlier recovery began. This recovery thus supersedes that one.
+/// Like [`recover_shard`], but new message positions and lease tokens start above `floor`. To
+/// supersede an earlier recovery, pass the number at which that recovery's positions began.
 pub(crate) async fn recover_shard_above_floor(
     config: &Config,
     parts: &Components,
@@ -62,7 +62,8 @@ async fn make_sole_member(
 ) -> Result<(), StartError> {
     node.catch_up()?;
     let id = node.identity.node_id;
-    // A new member's state may not list it yet, if the membership entry is only in its log.
+    // The state of a new member may not list this node yet, because the membership entry may still
+    // be unapplied.
     let peer = known_as(&node.state, id).unwrap_or_else(|_| peer_of(node, parts));
     let note = RecordAudit {
         act: Act::RecoverCluster.into(),

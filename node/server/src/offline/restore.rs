@@ -34,7 +34,7 @@ const FLUSH_BYTES: u64 = 32 << 20;
 /// The source of the log entries to replay on top of a backup, for a point-in-time restore.
 #[derive(Clone, Copy)]
 pub struct Later<'a> {
-    /// A node of the former cluster, whose log reaches back to the backup.
+    /// A node of the former cluster. Its log must reach back to the backup's last entry.
     pub node: &'a Stopped,
     /// Where to stop replaying.
     pub until: Until,
@@ -60,7 +60,7 @@ pub struct Restored {
     pub backup: Summary,
     /// The index of the last entry restored from the former cluster.
     pub index: u64,
-    /// The time of that entry, in milliseconds since 1970.
+    /// The timestamp of the entry at `index`, in milliseconds since 1970.
     pub time_ms: u64,
 }
 
@@ -91,8 +91,8 @@ pub(crate) fn restore_into<'a>(
     later: Option<Later<'a>>,
 ) -> BoxFuture<'a, Result<Restored, StartError>> {
     Box::pin(async move {
-        // Set existing replicas aside first, because retrying an interrupted restore deletes every
-        // replica in the directory.
+        // Set existing data shard replicas aside first. Otherwise they could be lost: the retry of
+        // an interrupted restore deletes every replica in the directory.
         if dir.identity().is_none() {
             left_out::clear(dir.path())?;
             for id in shard_dirs::list(dir.path())? {
@@ -132,7 +132,8 @@ pub(super) async fn init_restore_dir(
     Ok(node)
 }
 
-/// Builds the node's Raft membership record without addresses, which the node adds when it starts.
+/// Builds the node's Raft membership record, without addresses. The node adds its addresses when it
+/// starts.
 pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
     let Identity {
         name, incarnation, ..

@@ -86,8 +86,8 @@ pub(super) async fn restore_section(
     Ok(restored)
 }
 
-/// The command that gives the restored shard 0 a layout with only this node and the restored
-/// shards.
+/// Builds the command that resets the layout in the restored shard 0. The new layout has only this
+/// node and the restored shards.
 pub(super) fn new_layout(first: &Stopped, shards: &[Restored]) -> Result<Vec<Op>, StartError> {
     let layout =
         read::layout(&first.state.read()).map_err(|e| StartError::Restore(e.to_string()))?;
@@ -103,8 +103,8 @@ pub(super) fn new_layout(first: &Stopped, shards: &[Restored]) -> Result<Vec<Op>
                 .unwrap_or_default(),
             is_active: restored.is_some(),
             nodes: vec![first.identity.name.clone()],
-            // A shard that was still forming during the backup is missing from it, and starts
-            // empty.
+            // A shard that was still forming when the backup was taken has no section in the
+            // backup. That shard starts empty.
             was_lost: restored.is_none(),
             ..ShardEntry::default()
         }

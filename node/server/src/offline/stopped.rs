@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::disk;
 use crate::start_error::StartError;
 
-/// The open log and state of a stopped node. No node can start in the directory until this is
+/// The open log and state of a stopped node. No node can start in the directory until they are
 /// closed.
 pub struct Stopped {
     /// The identity of the directory's node.

@@ -214,8 +214,8 @@ impl Keeper {
         })
     }
 
-    /// Starts a replica. If it has no identity yet and `may_create` is set, it first founds or
-    /// joins the shard.
+    /// Starts a replica. If the replica has no member identity yet and `may_create` is set, this
+    /// node first founds or joins the shard.
     async fn open(&self, id: ShardId, may_create: bool) -> Result<Option<Running>, StartError> {
         let Base {
             config,
@@ -227,8 +227,8 @@ impl Keeper {
         let path = shard_dirs::path(&config.data_dir, id);
         let root = self.0.root.clone();
         let open = move || {
-            // Fail if the data directory was deleted. Opening the replica would recreate it without
-            // the node's identity.
+            // Fail if the node's data directory was deleted. Otherwise opening the replica would
+            // recreate that directory without the node's identity.
             root.check_exists()?;
             DataDir::open_to_restore(&path)
         };
@@ -313,8 +313,9 @@ impl Keeper {
             if entry.nodes[0] == config.name
                 && (entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice))
             {
-                // A node that is replaying the log of shard 0 sees old catalogues, in which a
-                // running shard has not been founded yet.
+                // Found the shard only once the catalogue is confirmed as current. While this node
+                // replays the log of shard 0, an old catalogue can show a running shard as not yet
+                // founded.
                 if !self.directory().is_confirmed_within(Duration::MAX) {
                     self.directory().await_confirmed().await;
                     continue;
@@ -430,8 +431,8 @@ impl Keeper {
             }
             let is_superseded = match catalogue.layout.shard(id) {
                 None => id <= catalogue.layout.last_shard,
-                // Keep this replica until the Raft group in the catalogue has a leader: this one
-                // may be a restored copy from which the shard will be recreated.
+                // Keep this replica until the Raft group named in the catalogue has a leader. This
+                // replica may be a restored copy from which the shard will be recreated.
                 Some(entry) => {
                     !entry.cluster_id.is_empty()
                         && directory.ask_hosts(id).await.is_some_and(|it| it.leads)
@@ -444,8 +445,8 @@ impl Keeper {
         }
     }
 
-    /// Deletes, sets aside or recovers a stopped replica's files, and retries until that succeeds.
-    /// An in-flight response may keep the files open briefly after the replica has stopped.
+    /// Deletes, sets aside or recovers a stopped replica's files. It retries until it succeeds,
+    /// because an in-flight response may keep the files open briefly after the replica has stopped.
     async fn dispose(&self, id: ShardId, disposal: Disposal) {
         let Base { config, parts, .. } = &self.0.base;
         let began = Instant::now();

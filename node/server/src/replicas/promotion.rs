@@ -29,7 +29,7 @@ pub(crate) struct Promotion {
     pub(crate) base: Base,
     pub(crate) dir: DataDir,
     pub(crate) me: Me,
-    /// Stops the node.
+    /// Stops the node after a fatal error.
     pub(crate) end: End,
     /// Cancelled when the node begins to stop.
     pub(crate) draining: CancellationToken,
@@ -64,8 +64,8 @@ impl Promotion {
         running.close(&self.base).await;
     }
 
-    /// Keeps the addresses of shard 0's members saved on disk, because the nodes in `--join` and
-    /// `--bootstrap` may all be gone by the next start. Never returns.
+    /// Keeps the addresses of shard 0's members saved on disk, and never returns. The next start
+    /// may need them, because the nodes in `--join` and `--bootstrap` may all be gone by then.
     async fn save_member_addresses(&self) {
         let directory = self.base.service.directory();
         let mut catalogue = directory.subscribe();
@@ -91,7 +91,8 @@ impl Promotion {
     /// includes this node.
     async fn join(&self) -> u64 {
         let directory = self.base.service.directory();
-        // After a crash, the leader may have added this node already.
+        // Also join if the layout already lists this node as a member of shard 0. The leader may
+        // have added the node just before a crash.
         let is_wanted = |known: &Arc<Catalogue>| {
             let own = known.layout.node(&self.me.name);
             own.is_some_and(|it| it.id == self.me.node_id && (it.changes_role || !it.is_data_node))

@@ -40,8 +40,8 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// The owner of the sender's upload, which differs from any namespace's name. `None` if the
-    /// message is large and the credentials are not accepted.
+    /// The name of the budget owner to charge for this sender's upload. It never equals a
+    /// namespace's name. Returns `None` if the message is large and the credentials are rejected.
     async fn upload_owner(&self, budgets: &HalfRead, length: usize) -> Option<String> {
         if length <= SHORT_BYTES_MAX {
             return Some("(any user)".into());
@@ -59,11 +59,12 @@ pub(super) struct BudgetedBody {
     slot: Option<Arc<Slot>>,
     sender: Sender,
     message: MessageCursor,
-    /// The permit of the message that is being received.
+    /// The memory reserved for the message that is being received.
     reservation: Option<Permit>,
-    /// A message that got no permit. It has taken `body`.
+    /// Receives the current message as an upload, if no memory could be reserved for it. The future
+    /// owns `body` until it completes.
     collecting: Option<BoxFuture<'static, Result<Collected, Status>>>,
-    /// Data that followed such a message.
+    /// Data that arrived after the end of an uploaded message, and has not been scanned yet.
     unscanned: Bytes,
     deadline: Instant,
     timer: Option<Pin<Box<Sleep>>>,
@@ -72,7 +73,7 @@ pub(super) struct BudgetedBody {
 /// A message that was received as an upload.
 struct Collected {
     message: Bytes,
-    /// The data that follows it.
+    /// The data that arrived after the end of `message`.
     rest: Bytes,
     body: Body,
 }
@@ -154,8 +155,8 @@ impl BudgetedBody {
         }
     }
 
-    /// Charges received data to the budget. Returns the data, except for the start of a message
-    /// that is collected as an upload.
+    /// Reserves memory for the message that `data` leaves incomplete, and returns the data to pass
+    /// on. If no memory is free, that message is held back and collected as an upload.
     fn receive(&mut self, mut data: Bytes) -> Option<Bytes> {
         let before = self.message.number;
         let begins = self.message.scan(&data);
@@ -189,7 +190,7 @@ impl BudgetedBody {
         if self.reservation.is_none() {
             self.collecting = Some(Box::pin(self.collect(data.split_off(begins))));
         }
-        // The complete messages before it go on.
+        // Pass on the complete messages that precede the message being collected.
         (!data.is_empty()).then_some(data)
     }
 
@@ -238,7 +239,7 @@ impl BudgetedBody {
                 // An empty slice would still pin the connection's buffer.
                 rest = if data.is_empty() { Bytes::new() } else { data };
             }
-            // As with a reservation, the permit ends when the server has the whole message.
+            // Hold the memory permit only until the complete message is handed to the server.
             let (message, _permit) = budgets
                 .finish_upload(&owner, upload)
                 .await

@@ -162,7 +162,8 @@ async fn a_large_message_with_wrong_credentials_does_not_become_an_upload() {
     assert!(took.is_zero() && says.contains("memory limit"), "{says}");
 }
 
-/// Two messages that have stopped after 99 bytes, and hold all that their sender may reserve.
+/// Starts two messages that stall after 99 bytes. Together they hold all the memory that their
+/// sender may reserve.
 async fn stall(budgets: &HalfRead) -> [BudgetedBody; 2] {
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut stalled = [(); 2].map(|()| budgeted_body(half(), budgets));

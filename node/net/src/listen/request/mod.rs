@@ -39,7 +39,7 @@ use body::{BudgetedBody, Sender};
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The slowest accepted upload rate; see [`MESSAGE_TIMEOUT`].
 pub const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
-/// An upload waits this long for space.
+/// How long an upload may wait for memory or spool space.
 pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages up to this length use the budget for small messages.
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
@@ -55,7 +55,7 @@ pub struct HalfRead(Arc<Budgets>);
 /// A callback that observes each response's headers.
 type ResponseObserver = dyn Fn(&Response<Body>) + Send + Sync;
 
-/// Returns the user name that belongs to credentials; `None` if they are not accepted.
+/// Authenticates credentials, and returns the user's name. Returns `None` if they are rejected.
 pub type Identify = dyn Fn(Credentials) -> BoxFuture<'static, Option<String>> + Send + Sync;
 
 /// A budget for small messages, and one for the others.
@@ -81,11 +81,11 @@ impl BySize {
 }
 
 struct Budgets {
-    /// The gRPC messages that the server is buffering.
+    /// The budgets for incomplete gRPC messages that the server is buffering.
     reserved: BySize,
     uploads: Uploads,
     identify: Box<Identify>,
-    /// Uploads that are complete.
+    /// The budgets for uploads that have arrived completely.
     complete: BySize,
     message_bytes_max: usize,
     send_budget: SendBudget,
@@ -96,9 +96,9 @@ struct Budgets {
 
 impl HalfRead {
     /// Creates the budgets. Large partially received messages hold at most `bytes_max` in total. A
-    /// message larger than `message_bytes_max` reserves nothing, since its service rejects it.
-    /// `send_budget` tracks how clients read responses, and `on_response` observes each response's
-    /// headers.
+    /// message larger than `message_bytes_max` reserves nothing, because the gRPC service will
+    /// reject it. `send_budget` tracks how clients read responses, and `on_response` observes each
+    /// response's headers.
     pub fn new(
         bytes_max: usize,
         message_bytes_max: usize,
@@ -108,7 +108,7 @@ impl HalfRead {
         to_status: fn(Description) -> Status,
         on_response: impl Fn(&Response<Body>) + Send + Sync + 'static,
     ) -> Self {
-        // One message must always fit, or it would wait forever.
+        // The budget must fit the largest message, or that message would wait forever.
         let long_bytes = bytes_max.max(message_bytes_max);
         let on_response = Arc::new(on_response);
         Self(Arc::new(Budgets {
