@@ -51,8 +51,9 @@ impl Context {
         }
     }
 
-    /// Returns a context whose commands skip the permission check, for example to write reserved
-    /// keys, which no grant covers. A command still fails if the user changes before it is applied.
+    /// Returns a context whose commands skip the permission check. One use is to write reserved
+    /// keys, since no grant covers them. A command still fails if the user changes before the
+    /// command is applied.
     pub(super) fn preauthorized(&self, is_audited: bool) -> Self {
         Self {
             is_preauthorized: true,
@@ -80,8 +81,8 @@ impl Context {
         partitions::stored(&self.namespace)
     }
 
-    /// Converts an error to one that the client understands. An older client takes any unknown
-    /// reason to mean that nothing happened.
+    /// Replaces errors that an older client does not know with ones that it does. Such a client
+    /// would take an unknown reason code to mean that nothing happened.
     pub(super) fn to_client_error(&self, error: CommandError) -> CommandError {
         match error {
             CommandError::InTransit(_) if self.is_legacy => CommandError::Unknown,
@@ -101,8 +102,8 @@ impl Context {
         }
     }
 
-    /// The name of the memory budget share that the request uses: its namespace if the caller has a
-    /// permission there, and otherwise the empty name.
+    /// The budget owner to charge for this request's memory. It is the namespace if the caller has
+    /// a permission there, and the empty name otherwise.
     pub fn owner(&self) -> &str {
         if self.permit(Need::Something).is_ok() {
             partitions::split(&self.namespace).0

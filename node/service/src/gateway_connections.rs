@@ -16,14 +16,15 @@ pub const PROTOCOLS: [&str; 3] = ["amqp", "mqtt", "stomp"];
 pub struct ConnectionPage {
     /// The connections.
     pub connections: Vec<GatewayConnection>,
-    /// How many the caller may see, on all pages.
+    /// How many connections the caller may see, over all pages.
     pub total: u64,
     /// Where the next page starts, if there is one.
     pub next: Option<u64>,
 }
 
 impl Service {
-    /// Lists a connection until the result is dropped; `None` if the protocol is unknown.
+    /// Adds a connection to the listing until the result is dropped. Returns `None` if the protocol
+    /// is unknown.
     pub fn add_gateway_connection(
         &self,
         context: &Context,
@@ -41,8 +42,8 @@ impl Service {
         Some(registry.add(context.stored_namespace(), connection))
     }
 
-    /// The connections whose name or user contains `text`, from the cursor `from`. Only the
-    /// namespace's administrators see those of other users.
+    /// Lists the connections whose name or user contains `text`, starting at the cursor `from`.
+    /// Only the namespace's administrators see other users' connections.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -72,8 +72,8 @@ pub use context::Context;
 pub use partitions::relay::Purpose;
 pub use serving::Chores;
 
-/// The maximum number of concurrent backups per node. Each backup pins state pages and records, so
-/// their disk space cannot be reused.
+/// The maximum number of concurrent backups per node. Each running backup keeps the disk space of
+/// old state pages and log records from being reused.
 const BACKUPS_MAX: usize = 2;
 /// A data node counts as connected for this long after a response from the leader of shard 0.
 const CONFIRMATION_TTL: std::time::Duration = std::time::Duration::from_secs(3);
@@ -205,8 +205,8 @@ impl Service {
     }
 
     /// The readiness checks, and whether each passes. A drained node is not ready, because it is
-    /// about to be taken down. One shard with a leader is enough, so that an outage of another
-    /// shard does not remove every node from a load balancer.
+    /// about to be taken down. The node needs only one shard with a leader. Otherwise one shard's
+    /// outage could remove every node from a load balancer.
     pub fn readiness(&self) -> [(&'static str, bool); 7] {
         let directory = &self.0.directory;
         let all = self.all_served();
@@ -368,8 +368,8 @@ impl Service {
         Ok(self.shard(context)?.replica.written_version() >= version)
     }
 
-    /// Runs a linearizable read, if the caller has the required permissions in the state that is
-    /// read. Also returns that state's applied index.
+    /// Runs `lookup` as a linearizable read, and also returns the applied index of the state that
+    /// it read. The caller must have the permissions `needs` in that same state.
     async fn query<'n, T>(
         &self,
         context: &Context,

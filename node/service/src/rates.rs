@@ -17,8 +17,8 @@ pub use crate::served::rate_history::{Point, Rates, Span};
 use crate::shards::Shard;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The sampling interval grows by `INTERVAL` for every this many subscriptions, so that sampling
-/// takes about the same share of a core.
+/// The sampling interval grows by `INTERVAL` each time the number of subscriptions grows by this
+/// much. Sampling thus uses a roughly constant share of a CPU core.
 const SUBSCRIPTIONS_PER_INTERVAL: usize = 2000;
 /// Subscriptions beyond this many have no rates.
 const SUBSCRIPTIONS_MAX: usize = 100_000;

@@ -16,7 +16,7 @@ use crate::{Context, Service, or_default};
 pub enum Target {
     /// A namespace, in whichever shard it is.
     Namespace(String),
-    /// A namespace, and the shard in which the client expects it. A client that names no shard
+    /// A namespace, and the shard in which the client expects it. `None` comes from a client that
     /// knows only shard 0.
     NamespaceIn(String, Option<ShardId>),
     /// A shard as a whole.
@@ -69,8 +69,8 @@ impl Service {
     }
 
     /// Admits a call that clients repeat in the background, to check a leader or count partitions.
-    /// The user's rate limit does not apply: idle clients would use it up, and throttling would
-    /// look like a failure.
+    /// Such calls are exempt from the user's rate limit. Otherwise idle clients would use up the
+    /// limit, and take the throttling for a failure.
     ///
     /// # Errors
     /// See [`AdmitError`].
@@ -201,8 +201,9 @@ impl Service {
         }
     }
 
-    /// Rejects a request that names a partition until the shard's format version supports
-    /// partitions. Older nodes would refuse such an entry, while newer ones would apply it.
+    /// Rejects a request that names a partition while the shard's format version does not support
+    /// partitions. Replicas would diverge on such an entry: older nodes would refuse it, and newer
+    /// ones apply it.
     async fn check_version(&self, context: &Context) -> Result<(), AdmitError> {
         let Some(served) = context
             .served()

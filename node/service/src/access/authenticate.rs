@@ -35,7 +35,7 @@ type WatchKey = (usize, (u64, u64, u64));
 /// The result of looking up credentials.
 enum Lookup {
     Authenticated(Principal),
-    /// Authenticated if the password matches.
+    /// The caller is authenticated only if the given password matches this user's.
     NeedsPassword(Option<UserInfo>, Secret),
     Rejected(Unauthenticated),
     /// The token cannot be verified until the JWT issuer's keys are fetched.
@@ -84,7 +84,7 @@ impl<R: Read> Users<'_, R> {
 
 impl Service {
     /// Authenticates the caller against the users in shard 0. If `by_copy` is set, or on a data
-    /// node, it uses the node's copy of the catalogue instead, which needs no leader.
+    /// node, the node's copy of the catalogue is used instead. Reading the copy needs no leader.
     pub(crate) async fn authenticate(
         &self,
         credentials: &Credentials,
@@ -152,8 +152,8 @@ impl Service {
         Ok(decided?)
     }
 
-    /// The name of the user with these credentials, for sharing resources. It is empty if there
-    /// are no users, and `None` if the credentials are not accepted.
+    /// The name of the user with these credentials, used to pick the user's share of a budget.
+    /// Returns an empty name if there are no users, and `None` if the credentials are rejected.
     pub async fn user_name_for(&self, credentials: &Credentials) -> Option<String> {
         match self.authenticate(credentials, true).await.ok()? {
             Principal::User(user) => Some(user.name.to_string()),
@@ -216,8 +216,9 @@ impl Service {
         changed
     }
 
-    /// Whether the user is unchanged in the local state, its token has not expired, and a data
-    /// shard's catalogue is not outdated. An unreadable state counts as unchanged.
+    /// Whether the caller's authentication is still valid. The user must be unchanged in the local
+    /// state, its token unexpired, and a data shard's catalogue not outdated. An unreadable state
+    /// counts as unchanged.
     fn is_current(&self, context: &Context) -> bool {
         let Ok(shard) = self.shard(context) else {
             return true;

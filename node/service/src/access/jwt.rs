@@ -37,9 +37,9 @@ const ALGORITHMS: [Algorithm; 9] = [
 /// The issuer whose tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issuer {
-    /// The claim `iss`.
+    /// The required value of the `iss` claim.
     pub name: String,
-    /// The claim `aud`.
+    /// The required value of the `aud` claim.
     pub audience: String,
     /// The issuer's public keys, as a JWK set (RFC 7517).
     pub keys: Keys,
@@ -69,8 +69,8 @@ struct Fetches {
     begun: u64,
     /// The sequence number of the last successful fetch.
     succeeded: u64,
-    /// Hashes of tokens that no key verified, each with the value of `begun` when the token was
-    /// first used.
+    /// Hashes of tokens that no known key verifies. Each maps to the value of `begun` at the
+    /// token's first use, which tells whether the keys have been fetched since.
     waiting: BTreeMap<[u8; 32], u64>,
 }
 
@@ -89,8 +89,9 @@ impl Fetched {
         self.fetches.lock().begun += 1;
     }
 
-    /// Decides how to reject a token that no key verifies. The token is invalid only if the keys
-    /// were fetched after its first use; otherwise this requests a new fetch.
+    /// Decides how to reject a token that no known key verifies. It is `Invalid` if the keys were
+    /// fetched after the token's first use. Otherwise it is `KeysPending`, and a new fetch is
+    /// requested.
     fn classify_unverified(&self, token: [u8; 32]) -> Rejected {
         let mut fetches = self.fetches.lock();
         if fetches.waiting.len() >= CACHED_TOKENS_MAX && !fetches.waiting.contains_key(&token) {
@@ -328,7 +329,8 @@ impl Jwt {
     }
 }
 
-/// Whether a token may be a JWT. Quorate's own tokens end in a user name, which may have dots too.
+/// Whether a token may be a JWT. Counting dots is not enough: Quorate's own tokens end in a user
+/// name, and a name may contain dots.
 pub fn is_one(token: &Secret) -> bool {
     !token.expose().starts_with(super::credentials::TOKEN_PREFIX)
         && token.expose().matches('.').count() == 2

@@ -35,8 +35,8 @@ pub struct Passwords {
     random_bytes: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     running: Semaphore,
     waiting: Semaphore,
-    /// Caches each password that was once correct, with the stored hash that it was last verified
-    /// against and the result.
+    /// Caches the verification of each password that was once correct. The value is the stored hash
+    /// that the password was last checked against, and whether it matched.
     cache: Mutex<BTreeMap<CacheKey, (Option<String>, bool)>>,
     key: [u8; 16],
 }
@@ -66,8 +66,8 @@ impl Passwords {
         }
     }
 
-    /// Whether `password` matches `hash`. A `hash` of `None` means that the user does not exist;
-    /// the check then takes just as long.
+    /// Whether `password` matches `hash`. A `hash` of `None` means that the user does not exist.
+    /// That check takes just as long, so timing does not reveal which users exist.
     ///
     /// # Errors
     /// Too many password operations are pending.
@@ -102,8 +102,8 @@ impl Passwords {
         }
         let _waiting = waiting.try_acquire().map_err(|_| Busy)?;
         let _running = running.acquire().await.map_err(|_| Busy)?;
-        // Check the cache again: when a user changes, all its connections authenticate at once, and
-        // another one may have just verified this password.
+        // Check the cache again, because another connection may have just verified this password.
+        // When a user changes, all of the user's connections authenticate at once.
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }

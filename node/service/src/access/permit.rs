@@ -146,14 +146,15 @@ impl Principal {
             Access::Session => Ok(()),
             Access::ClusterAdmin => self.permit(namespace, Need::Admin),
         }?;
-        // A route copies other users' messages into the queue, so it needs `consume` on its
-        // subjects.
+        // A route copies other users' messages into the queue, so adding a route needs `consume` on
+        // the routed subjects.
         let routes = |routes: &[String]| {
             routes.iter().try_for_each(|route| {
                 self.permit_on(namespace, Permission::Consume, Subject::Subjects(route))
             })
         };
-        // A forward rule reads its queue and publishes to another on the user's behalf.
+        // A forward rule reads the source queue and publishes to the target queue on the user's
+        // behalf, so the user needs permission for both.
         let pass = |source: &str, target: Option<&str>| {
             self.permit_on(
                 namespace,
@@ -310,8 +311,9 @@ impl Principal {
                 self.permit_on(namespace, Permission::Publish, Subject::Queue(&join.queue))?;
             }
         }
-        // Using a producer session needs `publish`: taking the session's next sequence number would
-        // make its holder's next transaction look like a duplicate.
+        // A transaction that uses a producer session needs `publish`. It takes the session's next
+        // sequence number, so the next transaction of the session's owner would look like a
+        // duplicate.
         match transaction.producer {
             0 => Ok(()),
             _ => self.permit_on(namespace, Permission::Publish, Subject::Some),
@@ -336,8 +338,8 @@ impl Identified {
             Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => {
                 here.any(|grant| grant.gives(Permission::Admin))
             }
-            // KV keys that store MQTT state need the permissions for their topic or client id.
-            // Grants on keys do not apply.
+            // A KV key that stores MQTT state is authorized by the permissions for its MQTT topic
+            // or client id. Grants on KV keys do not apply.
             Need::To(permission, Subject::Key(key))
                 if let Some(topic) = key.strip_prefix(mqtt::RETAINED_PREFIX) =>
             {

@@ -28,9 +28,9 @@ struct Header {
 }
 
 impl Principal {
-    /// Removes each `user-id` that names somebody else, unless an administrator publishes.
-    /// Rejecting such messages instead would break workers that copy the headers of a received
-    /// message to a new one.
+    /// Removes the AMQP `user-id` property from each message where it names another user, unless
+    /// the publisher is an administrator. Such messages are not rejected, because workers often
+    /// copy the headers of a received message to a new one.
     pub(crate) fn remove_false_user_ids(&self, namespace: &str, messages: &mut [Bytes]) {
         let Self::User(user) = self else { return };
         if self
@@ -65,8 +65,8 @@ impl Principal {
     }
 }
 
-/// Returns the encoded properties without their `user-id` if it differs from `user`, and otherwise
-/// `None`.
+/// Removes `user-id` from encoded AMQP properties if it differs from `user`. Returns `None` if
+/// nothing has to be removed.
 fn without_other_user(properties: &[u8], user: &str) -> Option<Bytes> {
     let flags = u16::from_be_bytes(*properties.first_chunk()?);
     let has = |at: usize| flags & 0x8000 >> at != 0;

@@ -13,7 +13,7 @@ use super::{Need, Principal, Proof, Subject};
 use crate::error::{CommandError, Overload, QueryError, Unavailable};
 use crate::{Context, Service, checked_count, or_default};
 
-/// The maximum number of attempts when the user is changed concurrently.
+/// How many times to attempt a change to a user that conflicts with concurrent changes.
 const ATTEMPTS_MAX: u32 = 8;
 /// The minimum password length in bytes, from NIST SP 800-63B.
 const PASSWORD_BYTES_MIN: usize = 8;
@@ -476,8 +476,8 @@ fn is_same_resource(a: &Grant, b: &Grant) -> bool {
     (&a.namespace, a.resource, &a.pattern) == (&b.namespace, b.resource, &b.pattern)
 }
 
-/// Limits the size of a change, because merging grants takes quadratic time. The limit is high
-/// enough for a caller to list each permission of a grant separately.
+/// Limits the number of permissions in a change, because merging grants takes quadratic time. The
+/// limit still lets a caller list each permission of a grant separately.
 fn check_size(change: &Change) -> Result<(), Refusal> {
     let count: usize = change
         .grant

@@ -28,9 +28,9 @@ impl Service {
         Ok(self.query(context, [Need::Admin], lookup).await?.0)
     }
 
-    /// Writes an audit record for an action that is not a command. The action has already happened,
-    /// so a failure here is only logged. Nothing is recorded if `subject` is longer than any valid
-    /// name, because invalid commands are not audited either.
+    /// Writes an audit record for an action that is not a state machine command. The action has
+    /// already happened, so a failure here is only logged. A `subject` longer than any valid name
+    /// is not recorded, just as invalid commands are not audited.
     pub(crate) async fn record_audit(
         &self,
         context: &Context,

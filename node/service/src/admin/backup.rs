@@ -63,8 +63,8 @@ impl Service {
         let stopping = self.0.stopping.clone();
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
-            // Reserve a channel slot for a possible error, because a stream that ends without an
-            // error means that the backup is complete.
+            // Reserve a channel slot, so that an error can always be sent. A client takes a stream
+            // that ends without an error for a complete backup.
             let Ok(error_slot) = pieces.try_reserve() else {
                 return;
             };
@@ -116,7 +116,8 @@ impl Service {
         };
         let sending = async {
             for mut part in parts {
-                // Ask the shard to start sending. If it has already failed, `pieces` reports why.
+                // Ask the shard to start sending. If the shard has already failed, `part.pieces`
+                // reports why.
                 let _ = part.steps.send(true).await;
                 while let Some(bytes) = part.pieces.next().await {
                     send(
@@ -179,8 +180,9 @@ async fn send(
     Ok(())
 }
 
-/// Returns when the node needs the disk space that a backup pins. A backup that started with little
-/// space continues until a write blocks, because the operator may need the backup for recovery.
+/// Returns when the node needs the disk space that a running backup pins. If space was already
+/// short when the backup started, this waits until a write blocks. The operator may need that
+/// backup for recovery.
 async fn await_space_needed(shard: &Shard) {
     let log = shard.replica.log();
     let state = shard.state();

@@ -29,14 +29,15 @@ use crate::shards::{FIRST, Shard, ShardId};
 /// How long a backup waits for a shard to have a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_POLL: Duration = Duration::from_millis(250);
-/// The longest that a backup may pause the relays that a shard receives from other partitions.
+/// The longest that a backup may pause a shard's incoming relays from other partitions.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 const ATTEMPTS_MAX: u32 = 3;
 
 /// One shard's part of a backup, as the node that writes the backup sees it.
 pub(crate) struct Part {
     pub(crate) id: ShardId,
-    /// Controls the shard's leader: `true` requests the next step, and `false` is only a keepalive.
+    /// Drives the shard's leader through the backup. `true` requests the next step, and `false` is
+    /// a keepalive.
     pub(crate) steps: mpsc::Sender<bool>,
     pub(crate) pieces: BoxStream<'static, Result<Bytes, String>>,
 }
@@ -124,9 +125,9 @@ impl Service {
         }
     }
 
-    /// Streams one shard's part of a backup. It pauses relays at once. The first `true` in `steps`
-    /// opens the snapshot, the second resumes relays, and the third starts the data. An empty chunk
-    /// confirms the pause and each of the first two steps.
+    /// Streams one shard's part of a backup. Incoming relays are paused at once. The first `true`
+    /// in `steps` opens the snapshot, the second resumes the relays, and the third starts the data.
+    /// An empty chunk confirms the pause and each of the first two steps.
     ///
     /// # Errors
     /// As [`Self::backup`].
@@ -170,8 +171,8 @@ async fn open_paused(
     } else {
         Some(served.relays.gate.write().await)
     };
-    // Commit a no-op command as a barrier. Once it is applied, so is every relay that was admitted
-    // before the pause, on this node or under an earlier leader.
+    // Commit a no-op command as a barrier. Once the no-op is applied, every relay that was admitted
+    // before the pause has been applied too, even under an earlier leader.
     let flushed = shard.proposer.propose(TrimRelayed::default().into()).await;
     drop(flushed.map_err(|e| shard.not_done(e))?);
     confirm_and_wait(pieces, steps).await?;
@@ -187,7 +188,7 @@ async fn open_paused(
         return Err(Unavailable::NoQuorum.into());
     }
     confirm_and_wait(pieces, steps).await?;
-    // Check that the term is unchanged: another leader would not have paused its relays.
+    // Fail if the term has changed. Another leader may have accepted relays during the pause.
     shard.read(|_| ()).await?;
     let now = shard.leadership.borrow().term;
     if now == term {

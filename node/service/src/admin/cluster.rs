@@ -44,8 +44,8 @@ pub struct NodeStatus {
     /// Whether the node is a data node, which has no replica of shard 0.
     pub is_data_node: bool,
     /// A lower bound on how far the member's wall clock is ahead of replicated time, in
-    /// milliseconds; 0 if the difference is within the request's round trip. If this node has just
-    /// started, it compares with its own wall clock instead.
+    /// milliseconds. It is 0 if the difference is within the request's round trip. A node that has
+    /// just started uses its own wall clock in place of replicated time.
     pub clock_ahead_ms: i64,
     /// The status of the member's replicas; `None` if the member does not answer.
     pub replicas: Option<Vec<ReplicaStatus>>,
@@ -127,14 +127,15 @@ impl Service {
         let me = self.me()?;
         let membership = self.nodes();
         let directory = &self.0.directory;
-        // Until a new member has applied its own addition, its membership is empty or outdated.
+        // A new member's view of the membership is empty or outdated until it has applied the entry
+        // that added it.
         let joined_at = directory.replica(FIRST).map(|it| it.replica.me().joined_at);
         let is_starting = joined_at.is_none() && !directory.is_data_node();
         if membership.members.is_empty() || is_starting || Some(membership.index()) < joined_at {
             return Err(Unavailable::Forming);
         }
-        // A member restored from a backup has no address until the entry that records it is
-        // applied.
+        // A member restored from a backup has no address until this node applies the entry that
+        // records the address.
         let has_no_address =
             |member: &Member| member.id != me.node_id && member.peer.peer_addr.is_empty();
         if !directory.is_caught_up() && membership.members.iter().any(has_no_address) {
@@ -313,8 +314,9 @@ impl Service {
     }
 }
 
-/// The offset of a remote clock. It is positive if the remote reading is after the local time of
-/// the response, negative if it is before the local time of the request, and 0 in between.
+/// Estimates how far a remote clock is ahead of the local one. The result is 0 if the remote
+/// reading lies between the local times of the request and the response. Otherwise it is the signed
+/// distance to the nearer of those two times.
 fn clock_offset_ms(reported_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let difference =
         |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);

@@ -27,7 +27,7 @@ pub struct Overview {
     pub voters: u32,
     /// The moves planned after those in progress.
     pub planned: Vec<Move>,
-    /// The latest shard split, and the disk space that its new shard uses. It lists only the
+    /// The latest shard split, and the disk space that its new shard uses. The split lists only the
     /// namespaces in which the caller has a permission.
     pub split: Option<(Split, u64)>,
 }
@@ -136,7 +136,8 @@ impl Service {
         Ok((layout, view))
     }
 
-    /// Starts moving a replica of a data shard, and pins its replicas.
+    /// Starts moving a replica of a data shard, and pins the shard's replicas so that balancing
+    /// leaves them in place.
     ///
     /// # Errors
     /// See [`CommandError`]. This method and the following ones must run on the leader of shard 0.
@@ -257,8 +258,8 @@ impl Service {
     }
 }
 
-/// Describes shard 0 like a data shard. A pending promotion or demotion of a member appears as its
-/// move.
+/// Describes shard 0 in the same form as a data shard. A pending promotion or demotion of a member
+/// appears as a replica move.
 fn shard_zero_entry(layout: &Layout, accounts: &[NodeStatus]) -> ShardEntry {
     let nodes = Vec::from_iter(hosts(layout, FIRST).map(|node| node.name.clone()));
     let is_learner = |node: &NodeEntry| accounts.iter().any(|it| it.id == node.id && !it.voter);
@@ -392,7 +393,8 @@ fn planner_view(
             .copied()
             .unwrap_or(it.state_bytes),
     };
-    // A leader that has lost its majority keeps its role, but can move nothing.
+    // Ignore leaders that have lost their majority. They still report the leader role, but cannot
+    // move replicas.
     let has_majority =
         |it: &ShardInfo| it.tolerance >= 0 || sizes.shard_bytes.contains_key(&it.entry.id);
     let led = shards

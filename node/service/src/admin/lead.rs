@@ -9,8 +9,8 @@ use crate::access::Need;
 use crate::error::{LeadError, Unfit};
 use crate::{Context, Service};
 
-/// How long to wait for a draining member. It responds once another node leads, or once its
-/// handover times out.
+/// How long to wait for a draining member to respond. The member responds once another node leads,
+/// or once its leadership transfer times out.
 const DRAIN_TIMEOUT: Duration = HAND_OVER_TIMEOUT.saturating_add(Duration::from_secs(1));
 /// How long to wait for a follower that responds later than the majority.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -29,9 +29,9 @@ impl Service {
         }
     }
 
-    /// Transfers leadership to the member `to`. If `to` is empty, chooses the member with the
-    /// longest log among those with healthy disks, unless `instead_of` is no longer the leader: the
-    /// request is then a repeat, and does nothing. Returns the leader's name.
+    /// Transfers leadership to the member `to`, and returns the leader's name. An empty `to`
+    /// chooses the member with the longest log among those with healthy disks. With an empty `to`,
+    /// nothing happens if `instead_of` no longer leads, so a retry does not transfer twice.
     ///
     /// # Errors
     /// See [`LeadError`]. Only the leader can do this.

@@ -26,7 +26,7 @@ pub struct Load {
     pub shards: BTreeMap<ShardId, ShardView>,
     /// The busiest and the largest namespaces and partitions, the busiest first.
     pub parts: Vec<Part>,
-    /// The traffic above which a single namespace or partition overloads any node that leads it.
+    /// A namespace or partition with more traffic than this overloads any node that leads it.
     pub hot_traffic: u64,
     /// The replica and leadership moves that the planner will make if the load stays as it is.
     pub moves: Vec<Move>,

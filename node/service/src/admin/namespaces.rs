@@ -14,14 +14,14 @@ use crate::partitions::CONCURRENCY_MAX;
 use crate::shards::{FIRST, ShardId};
 use crate::{Context, Service, checked_count};
 
-/// The maximum number of attempts when the namespace is changed concurrently.
+/// How many times to attempt a change to a namespace that conflicts with concurrent changes.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// New quotas. Older clients do not know the key quotas, so a key quota that is `None` keeps its
-/// current value.
+/// The quotas to set on a namespace. The two quotas on keys are optional, because older clients do
+/// not send them. `None` keeps the current value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewQuotas {
-    /// All other quotas. The two key quotas in this value are ignored.
+    /// All other quotas. Its `keys` and `idempotency_keys` fields are ignored.
     pub others: Quotas,
     /// See [`Quotas::keys`].
     pub keys: Option<u64>,
@@ -42,8 +42,8 @@ pub struct Listed {
     pub partition_shards: Vec<ShardId>,
     /// The number of messages and queue definitions that wait to be relayed to other partitions.
     pub(crate) in_transit: u64,
-    /// The target queue of some of the messages that wait to be relayed to partition 0; empty if
-    /// there are none.
+    /// One of the queues in partition 0 for which messages still wait to be relayed. Empty if no
+    /// messages wait.
     pub(crate) awaited_queue: String,
 }
 
@@ -86,8 +86,8 @@ impl NewQuotas {
 }
 
 impl Service {
-    /// Creates a namespace: in shard 0 if `partitions` is 0, and else in a data shard. Returns its
-    /// shard.
+    /// Creates a namespace, and returns its shard. The namespace goes into shard 0 if `partitions`
+    /// is 0, and into a data shard otherwise.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -191,7 +191,7 @@ impl Service {
         };
         let ((partitions, placed), _) = self.query(context, [Need::Admin], lookup).await?;
         if !partitions.is_empty() && name != "default" {
-            // Delete no partition while any other is in use.
+            // Check all partitions first, so that none is deleted while another is still in use.
             let mut all = self.list_placed(placed.into_iter().collect()).await;
             if all.is_empty() {
                 let state = self.shard(context)?.state().read();

@@ -417,8 +417,8 @@ fn with_age(
     Ok(queue)
 }
 
-/// Adds the time since the last entry to the ages in `stat`. In an idle shard no entry advances the
-/// state's clock, but messages still age.
+/// Adds the time since the last Raft entry to the ages in `stat`. The state's clock advances only
+/// with entries, so the ages would otherwise stand still in an idle shard.
 pub(crate) fn with_current_age(
     stat: Stat,
     state: &impl Read,

@@ -38,8 +38,8 @@ impl Service {
         let replica = &self.shard(context)?.replica;
         let me = replica.me();
         let membership = replica.membership();
-        // A group that missed the shard's last recovery may not serve, so its majority must not
-        // prevent a new recovery.
+        // A Raft group that missed the shard's last recovery is not allowed to serve. Even if that
+        // group has a majority, it must not prevent a new recovery.
         let directory = &self.0.directory;
         let is_superseded = directory.lacks_recovery(replica)
             && !directory
@@ -84,7 +84,7 @@ impl Service {
             .filter(|one| one.name == name)
             .max_by_key(|one| one.id);
         let chosen = chosen.ok_or_else(|| self.not_a_member_error(context, name))?;
-        // Succeed if the recovery is already done: the node restarts to recover, so the caller may
+        // Succeed if the recovery is already done. The node restarts to recover, so the caller may
         // have missed the response and asked again.
         let is_only_voter = survivors
             .iter()

@@ -89,8 +89,8 @@ impl Service {
 }
 
 /// Chooses the next member to compact, followers before the leader. Returns `None` while any member
-/// is unreachable or drained. Compaction copies the pages in use, so a member qualifies only if
-/// more of its pages are free than in use.
+/// is unreachable or drained. A member qualifies only if it has more free pages than used ones,
+/// because compaction has to copy the used pages.
 fn next_to_compact(accounts: &[NodeStatus], above_bytes: u64) -> Option<&str> {
     let replicas = accounts
         .iter()

@@ -14,14 +14,14 @@ use crate::shards::proposal::{Hold, Permit};
 /// Admission limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum bytes of in-flight requests across all streams. Publishes and other commands
-    /// each have this limit. For each kind, as many bytes again may wait for admission; further
-    /// requests are rejected.
+    /// The maximum bytes of in-flight requests across all streams. The limit applies separately to
+    /// publishes and to other commands. The same number of bytes may also wait for admission, and
+    /// further requests are rejected.
     pub unanswered_bytes_max: usize,
 }
 
-/// Requests of this size or more are admitted only a few at a time, which limits how long small
-/// requests wait behind them on a slow disk.
+/// Requests of this size or more are admitted only a few at a time. On a slow disk, small requests
+/// would otherwise wait long behind them.
 const LARGE_REQUEST_BYTES_MIN: usize = 1024 * 1024;
 /// The maximum bytes of large requests in flight: two of the maximum size.
 const LARGE_IN_FLIGHT_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
@@ -105,8 +105,8 @@ impl Admission {
         self.room_after(owner, bytes, std::future::ready(())).await
     }
 
-    /// Like [`Self::room`], but first awaits `delay`, without holding anything that the requests of
-    /// other owners need.
+    /// Like [`Self::room`], but first awaits `delay`. During the delay, the request holds nothing
+    /// that other owners' requests need.
     pub(crate) async fn room_after(
         &self,
         owner: &str,
@@ -150,8 +150,8 @@ impl Admission {
 
     /// Fails while the leader or too many voters lack disk space for new data. In-flight bytes
     /// count as used, plus 25% for page overhead. A leader that is low on disk space hands over
-    /// leadership; meanwhile it may use half of its reserve, so that it does not reject what its
-    /// successor would accept.
+    /// leadership. Meanwhile it may use half of its disk reserve, to avoid rejecting writes that
+    /// the next leader would accept.
     pub fn check_space(&self, node: &str, room: FreeSpace) -> Result<(), NoSpace> {
         if let Some(why) = self
             .voters

@@ -15,8 +15,8 @@ pub type ConnectionId = (&'static str, u64);
 
 impl Service {
     /// Checks that this node may count a gateway's client connection against the connection quotas.
-    /// The returned future completes when that ends: leadership is lost, the user changes, or the
-    /// node stops.
+    /// The returned future completes when the node can no longer count it: leadership is lost, the
+    /// user changes, or the node stops.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -47,8 +47,8 @@ impl Service {
         context: &Context,
         connection: ConnectionId,
     ) -> Result<Vec<Share>, CommandError> {
-        // A caller without access to the namespace is refused later, and must not use up that
-        // namespace's quota until then.
+        // Do not count a caller without access to the namespace. Its request is refused later, and
+        // must not use up the namespace's quota in the meantime.
         if context.permit(Need::Something).is_err() {
             return Ok(Vec::new());
         }

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 /// How much unused allowance can be spent as a burst.
 const BURST: Duration = Duration::from_secs(1);
-/// Request size classes: (highest cost as time at the allowed rate, divisor of the rate). While a
-/// large request's debt is paid off, each class still gets its fraction of the rate, so small
-/// requests are not starved. A single message is always in the first class.
+/// Size classes of requests, which keep small requests from starving while a large request's debt
+/// is paid off. Each is `(cost, n)`: requests that take up to `cost` at the allowed rate still get
+/// `1/n` of that rate. A single message is always in the first class.
 const CLASSES: [(Duration, u32); 4] = [
     (Duration::from_millis(100), 2),
     (Duration::from_secs(1), 4),
@@ -24,14 +24,14 @@ const CLASSES: [(Duration, u32); 4] = [
 ];
 /// How often a namespace's quota is read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// The debt above which borrowers (publishers that send first and pause afterwards) are refused. It
-/// is high because some clients do not retry.
+/// The rate limit debt above which a publisher that sends first and pauses afterwards is refused.
+/// The limit is high because some clients do not retry.
 const DEBT_MAX: Duration = Duration::from_secs(3600);
-/// Replaces `DEBT_MAX` for a request so large that the longest pause cannot pay for it at the
-/// allowed rate.
+/// The debt limit for very large requests, in place of `DEBT_MAX`. It applies if a request takes
+/// longer at the allowed rate than its publisher can be paused.
 const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
-/// For each multiple of this duration in the rate limit debt, a publisher that sends first and
-/// pauses afterwards pauses for its request's cost once more.
+/// Scales the pause of a publisher that sends first and pauses afterwards. Each `PRICE_STEP` of
+/// rate limit debt lengthens the pause by the request's cost (its time at the allowed rate).
 const PRICE_STEP: Duration = Duration::from_secs(10);
 /// Above this many tracked namespaces or users, idle ones are evicted.
 const ENTRIES_MAX: usize = 1024;
@@ -58,13 +58,13 @@ struct Usage {
     refreshed_at: Instant,
     /// The time at which all usage so far is paid off at the allowed rate.
     until: Instant,
-    /// The time at which the debt is paid off that large requests and `borrow` have run up.
+    /// When the rate limit debt from large requests and from `borrow` will be paid off.
     borrowed_until: Instant,
-    /// Like `until`, for the fraction of the rate that each of the size [`CLASSES`] keeps until
-    /// `borrowed_until`.
+    /// For each of the size [`CLASSES`]: when the class's usage is paid off at its own fraction of
+    /// the rate. These times apply only until `borrowed_until`.
     shares_until: [Instant; CLASSES.len()],
-    /// Like `until`, for the half of the rate that `borrow` grants with the shortest pause, so that
-    /// an old debt does not block small publishes.
+    /// When recent `borrow` calls are paid off at half the allowed rate. Calls within that half get
+    /// the shortest pause, so that an old debt does not block small publishes.
     cheap_until: Instant,
 }
 
@@ -217,7 +217,8 @@ impl RateLimiter {
         take(&self.namespaces, namespace, messages, quota)
     }
 
-    /// Like [`Self::publish`], for a publisher that pauses afterwards. Returns the pause.
+    /// Like [`Self::publish`], for a publisher that sends first and pauses afterwards. Returns how
+    /// long it must pause.
     ///
     /// # Errors
     /// Returns the debt from earlier messages, if it has exceeded its limit despite pauses of up to

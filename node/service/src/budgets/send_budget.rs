@@ -35,11 +35,11 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SHORT_BYTES_MAX: usize = 512 * 1024;
 /// The budget for small responses, in bytes.
 const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
-/// The budget for large responses, in bytes. The part that one namespace must leave for the others
-/// is enough for the largest message.
+/// The budget for large responses, in bytes. It is sized so that the largest message still fits
+/// when one namespace holds its full share.
 const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
-/// The minimum charge for a response, because the transport buffers more data for a client that
-/// does not read.
+/// The minimum charge for a response, in bytes. If a client does not read, the transport buffers
+/// more data than just the response.
 pub const LEAST_BYTES: usize = 64 * 1024;
 
 /// A node's memory budget for unread responses. Clones share it.
@@ -66,7 +66,7 @@ struct Clients {
 /// A call whose response the client has to read.
 struct Call {
     /// When the client was last handed data that it has not read, in milliseconds since the budget
-    /// was created; 0 if it has read everything.
+    /// was created. 0 means that the client has read everything.
     handed_ms: AtomicU64,
     disconnect: Box<dyn Fn() + Send + Sync>,
 }

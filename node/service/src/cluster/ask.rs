@@ -105,8 +105,9 @@ impl MemberPoller {
         }
     }
 
-    /// Handles a report that this member was removed, marking the replica's directory if it was
-    /// demoted or left out of a recovery. An error means that the report cannot be trusted yet.
+    /// Handles a report that this member was removed. If the member was demoted or left out of a
+    /// forced recovery, marks the replica's directory accordingly. An error means that the report
+    /// cannot be trusted yet.
     async fn accept_removal(
         &self,
         parts: &Parts,
@@ -153,8 +154,8 @@ impl MemberPoller {
             .iter()
             .find(|it| it.shard == me.shard)
             .ok_or("it no longer has the replica")?;
-        // The other member predates this replica's forced recovery. Trust its report of a removal
-        // only while this replica is still the sole voter.
+        // The other member may not know of this replica's forced recovery. If so, trust its report
+        // of a removal only while this replica is still the sole voter.
         let is_former =
             other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {
@@ -170,13 +171,14 @@ impl MemberPoller {
             return Err("its recovery is not recorded yet".into());
         }
         if other.data_loss_epoch <= own.data_loss_epoch {
-            // If the other member missed this replica's recovery, or each had a recovery of its
-            // own, this replica holds data that the other lacks.
+            // This replica holds data that the other member lacks if the other member missed this
+            // replica's forced recovery, or if each had a separate recovery.
             let members = parts.replica.membership().members;
             let is_fellow = members
                 .iter()
                 .any(|member| member.peer.incarnation[..] == response.incarnation[..]);
-            // After a restart, the state may not have applied the recovery yet.
+            // Also check whether this replica is the only member. After a restart,
+            // `data_loss_epoch` may not reflect its recovery yet.
             let is_alone = members.iter().map(|member| member.id).eq([me.node_id]);
             if own.data_loss_epoch == 0 && !is_alone
                 || own.data_loss_epoch == other.data_loss_epoch && is_fellow
@@ -185,8 +187,8 @@ impl MemberPoller {
             }
             return left_out::mark(&parts.path, &[]).map_err(|e| e.to_string());
         }
-        // A learner that has not caught up also lacks earlier recoveries, so this may be an
-        // ordinary removal by an operator.
+        // A learner that never caught up lacks even old recoveries. For such a learner, a missing
+        // recovery may just mean an ordinary removal by an operator.
         let has_caught_up = own.applied >= me.joined_at;
         let has_survived =
             has_caught_up && (self.was_in_touch || self.confirmed_by.contains(&response.node_id));

@@ -16,14 +16,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns once this replica leads, or is a voter and has applied everything that was committed
-/// when the wait began. It must be a voter, because a learner does not make up for the lost member
-/// that it replaces.
+/// when the wait began. Catching up as a learner is not enough, because a learner does not restore
+/// the cluster's fault tolerance.
 pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) {
     let Some((term, committed)) = fetch_leader_commit(me, replica, transport).await else {
         return;
     };
-    // A new leader's commit index may be stale, so also wait for its first entry, which follows
-    // everything committed earlier.
+    // A new leader's commit index may be stale, so also wait for an entry of the leader's term.
+    // That entry follows everything that was committed earlier.
     let is_behind = || {
         replica
             .state()
@@ -59,7 +59,7 @@ async fn fetch_leader_commit(
             let statuses = fetch_status(transport, me, to, QUERY_TIMEOUT)
                 .await
                 .unwrap_or_default();
-            // A former leader's commit index may be stale.
+            // Accept the commit index only if the node still leads. A former leader's may be stale.
             if let Some(replica) = statuses
                 .into_iter()
                 .find(|it| it.shard == me.shard && it.role == "leader")

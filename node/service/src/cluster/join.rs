@@ -101,8 +101,9 @@ impl Parts {
         if let Some(version_rejection) = self.version_rejection(&new) {
             return Ok(Err(version_rejection));
         }
-        // Earlier members with this name are replaced: a learner immediately, since nothing depends
-        // on it, and a voter when the new member is promoted.
+        // The new member replaces earlier members with the same name. A learner is removed
+        // immediately, since nothing depends on it. A voter is removed when the new member is
+        // promoted.
         let former = membership.named(&new.name).map(|member| member.id);
         let replaced_learners: BTreeSet<u64> =
             former.filter(|id| !membership.is_voter(*id)).collect();
@@ -110,8 +111,8 @@ impl Parts {
             return Ok(Err(NotJoined::Later(problem)));
         }
         let id = self.next_id(&membership).await?;
-        // Check again: any version raise that preceded the id allocation is now applied here, even
-        // one by a former leader.
+        // Check the format version again, because it may have been raised before the id was
+        // allocated. This node has now applied any such raise, even one by a former leader.
         if let Some(version_rejection) = self.version_rejection(&new) {
             return Ok(Err(version_rejection));
         }
@@ -142,8 +143,8 @@ impl Parts {
         read::layout(&self.replica.state().read()).map_err(|e| NotChanged::Busy(e.to_string()))
     }
 
-    /// Whether shard 0 has enough members, counting pending promotions. False if `name` would
-    /// replace one of them.
+    /// Whether shard 0 has enough members, counting pending promotions. Returns false if the node
+    /// `name` would replace an existing member.
     fn is_full(&self, membership: &Membership, name: &str) -> bool {
         let layout = read::layout(&self.replica.state().read()).unwrap_or_default();
         let members = membership.members.iter().map(|it| it.peer.name.as_str());

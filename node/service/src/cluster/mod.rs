@@ -76,8 +76,9 @@ struct Task {
 impl Task {
     async fn run(mut self, mut inbox: Inbox) {
         if self.parts.replica.membership().target().len() == 1 {
-            // A sole voter becomes leader at once, so poll the other nodes first: if it became the
-            // sole voter through a recovery, the cluster may have continued without it.
+            // Poll the other nodes first, because a sole voter becomes leader at once. If this node
+            // became the sole voter through a forced recovery, the cluster may have continued
+            // without it.
             self.poller.poll_if_due(&self.parts).await;
         }
         let mut interval = tokio::time::interval(CHECK_INTERVAL);
@@ -104,8 +105,8 @@ impl Task {
         self.parts.verify_moved_members().await;
         self.poller.note_contact(&self.parts);
         if self.parts.is_leader() && !self.parts.directory.lacks_recovery(&self.parts.replica) {
-            // A leader keeps its role without a majority, even if a recovery has left it out, so it
-            // must poll to learn of its removal.
+            // A leader that lost its majority keeps its role, even if a forced recovery has left it
+            // out. It must poll the other nodes to learn of its removal.
             if !self.parts.replica.is_in_touch() {
                 self.poller.poll_if_due(&self.parts).await;
             }

@@ -18,7 +18,7 @@ pub struct Parts {
     pub me: Me,
     /// The replica of the shard whose members the task changes.
     pub replica: Replica,
-    /// The replica's directory.
+    /// The path of the replica's files.
     pub path: PathBuf,
     /// Proposes the allocation of node ids.
     pub proposer: Proposer,

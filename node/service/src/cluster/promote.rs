@@ -30,7 +30,7 @@ struct Round {
 }
 
 impl Rounds {
-    /// Returns the first learner that has caught up, so an unreachable one does not block the
+    /// Returns the first learner that has caught up. An unreachable learner does not block the
     /// others. `last` is the last log index, and `matched` gives a learner's match index.
     fn find_caught_up(
         &mut self,
@@ -55,7 +55,7 @@ impl Rounds {
         })
     }
 
-    /// Discards all rounds, since they are valid only within one leadership.
+    /// Discards the learners' catch-up rounds, which are valid only while this node stays leader.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
@@ -105,7 +105,8 @@ impl Rounds {
         }
         let voters = membership.target().len();
         if let Some(id) = demotions.surplus(voters).filter(|_| membership.committed) {
-            // The ids of the bootstrap members were never allocated, and must not be reused.
+            // Reserve all current member ids first, so that the removed id is not reused. The
+            // bootstrap members' ids never went through the id allocator.
             let reserved = parts.allocate_node_ids(membership.highest_id(), 0).await;
             if reserved.is_ok() {
                 parts.drop_voters([id].into(), &membership).await;
@@ -142,7 +143,7 @@ impl Parts {
             .filter(|other| *other != id)
             .collect();
         if former.is_empty() {
-            // If the leader itself must leave, it is skipped here, and transfers its leadership
+            // Never remove the leader itself here. If it must leave, it transfers its leadership
             // after the promotion.
             former.extend(outgoing.into_iter().find(|id| *id != self.me.node_id));
         }

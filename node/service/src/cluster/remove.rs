@@ -36,8 +36,8 @@ impl Parts {
             }
             .into());
         }
-        // Bootstrap members' ids were never allocated. Reserve them, so that a removed id is not
-        // reused.
+        // Reserve all current member ids first, so that the removed id is not reused. The bootstrap
+        // members' ids never went through the id allocator.
         self.allocate_node_ids(membership.highest_id(), 0).await?;
         // The same change drops any learner that joined to replace this voter.
         self.replica
@@ -47,8 +47,8 @@ impl Parts {
         Ok(())
     }
 
-    /// Checks that a majority of the remaining voters responds. It polls them now, because earlier
-    /// contact does not show whether a voter has since failed.
+    /// Checks that a majority of the remaining voters responds. The voters are polled now, because
+    /// one may have failed since the last contact.
     pub(super) async fn check_quorum(
         &self,
         name: &str,

@@ -39,15 +39,16 @@ impl Demotions {
         }
     }
 
-    /// A voter that is marked for demotion, if shard 0 can spare one out of `voters`.
+    /// A voter that is marked for demotion, if the current number of `voters` is more than shard 0
+    /// needs.
     pub(super) fn surplus(&self, voters: usize) -> Option<u64> {
         self.voters.last().copied().filter(|_| voters > self.wanted)
     }
 }
 
 impl Parts {
-    /// Whether the member at `addr`, which has reported this member's removal, lists it as a data
-    /// node or as marked to become one.
+    /// Whether this node was demoted rather than removed. Asks the member at `addr`, which reported
+    /// the removal, whether it lists this node as a current or future data node.
     pub(super) async fn is_demoted(&self, addr: &str) -> Result<bool, String> {
         if self.me.shard != FIRST {
             return Ok(false);

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// A node holds at most this many replicas.
 pub const REPLICAS_PER_NODE_MAX: usize = 64;
 
-/// Settings for shard placement. Except for `zone` and `catalogue_max_age`, the values on shard 0's
-/// leader apply.
+/// Settings for shard placement. `zone` and `catalogue_max_age` apply per node. For the other
+/// settings, the values on shard 0's leader apply to the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sharding {
     /// This node's failure domain; empty if it has none.
@@ -21,7 +21,7 @@ pub struct Sharding {
     pub replace_after: Duration,
     /// The planner moves load off a node once it has had too much traffic or data for this long.
     pub balance_after: Duration,
-    /// Once the cluster has this many data shards per node, new namespaces share the existing ones.
+    /// Once the cluster has this many data shards per node, new namespaces go into existing shards.
     pub shards_per_node: usize,
     /// Data shards refuse requests when shard 0 has not confirmed this node's catalogue for this
     /// long.
@@ -58,8 +58,8 @@ impl Sharding {
         })
     }
 
-    /// The target number of voters in shard 0: the `stored` target, or `voters_max` if that is
-    /// larger; 0 if no target is stored.
+    /// The target number of voters in shard 0: the larger of the `stored` target and `voters_max`.
+    /// Returns 0 if no target is stored.
     pub fn voters(&self, stored: u32) -> u32 {
         let given = u32::try_from(self.voters_max).unwrap_or(u32::MAX);
         if stored == 0 { 0 } else { stored.max(given) }

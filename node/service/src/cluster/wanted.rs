@@ -1,6 +1,6 @@
-//! The members that the catalogue assigns to a data shard. The shard's leader reads them from the
-//! shard's own copy of the catalogue, which never regresses, and moves the Raft membership towards
-//! them.
+//! The members that the catalogue assigns to a data shard. The shard's leader moves the Raft
+//! membership towards them. It reads them from the shard's own copy of the catalogue, because that
+//! copy never goes back to an older revision.
 
 use std::collections::BTreeSet;
 
@@ -66,8 +66,8 @@ impl Wanted {
             .collect()
     }
 
-    /// Whether all wanted nodes vote. Nodes lost in a recovery are ignored, because a move must not
-    /// wait for them.
+    /// Whether all nodes assigned to the shard are voters. Nodes that were lost in a forced
+    /// recovery are ignored, so that a replica move does not wait for them.
     fn are_all_voters(&self, membership: &Membership) -> bool {
         let is_lost = |name: &String| {
             self.was_recovered
@@ -102,7 +102,8 @@ impl Parts {
         true
     }
 
-    /// Removes voters if the others have a quorum. If the leader is among them, it only hands over.
+    /// Removes the `surplus` voters if the remaining voters have a quorum. If this leader is in
+    /// `surplus`, it only transfers its leadership.
     pub(super) async fn drop_voters(&self, surplus: BTreeSet<u64>, membership: &Membership) {
         let rest: BTreeSet<u64> = membership.target().difference(&surplus).copied().collect();
         if surplus.contains(&self.me.node_id) {

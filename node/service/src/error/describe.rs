@@ -16,8 +16,8 @@ use super::{
 use crate::access::{Denied, Unauthenticated};
 use crate::cluster::{RaiseError, RemoveError};
 
-/// The maximum length of an error message or detail. Both are sent in size-limited headers, but may
-/// quote a name of any length.
+/// The maximum length of an error message or detail. They need a limit because they are sent in
+/// size-limited headers, and may quote a name of any length.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Structured error details, as name-value pairs.

@@ -58,8 +58,8 @@ pub(crate) fn shard_down(id: ShardId) -> Description {
     .with([("shard", &id)])
 }
 
-/// The error for a namespace that a split is moving. It uses `NO_QUORUM`, because released clients
-/// retry that, and then learn the namespace's new shard.
+/// The error for a namespace that a split is moving. Its reason code is `NO_QUORUM`, because
+/// released clients retry on that code. The retry tells them the namespace's new shard.
 pub(crate) fn namespace_moving() -> Description {
     Description::new(Reason::NoQuorum, "the namespace is moving to another shard")
         .with([("cause", &"split")])

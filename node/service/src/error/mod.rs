@@ -96,8 +96,8 @@ pub enum CommandError {
     Catalogue(CatalogueError),
     /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
-    /// The command is committed, but its messages or definition have not reached another partition
-    /// yet. The string says why.
+    /// The command is committed, but its messages or queue definition have not been relayed to
+    /// another partition yet. The string says why.
     InTransit(String),
     /// An internal error.
     Internal(String),
@@ -240,8 +240,8 @@ from! {
 impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            // Report this as retriable: the command itself is valid, and the user's updated
-            // permissions may allow it.
+            // Report `AccessChanged` as retriable: the command itself is valid, and the user's
+            // updated permissions may allow it.
             Refusal::AccessChanged => Self::Unavailable(Unavailable::AccessChanged),
             Refusal::Unvalidated(_) => Self::Unavailable(Unavailable::RuleChanged),
             Refusal::Moved => Self::Unavailable(Unavailable::Moving),

@@ -120,7 +120,8 @@ impl<E: AskError> Question<UnparkCursor, UnparkPage, E> {
         Ok(pages.iter().fold(UnparkPage::default(), UnparkPage::plus))
     }
 
-    /// Scans a partition to its end, because a single cursor cannot resume several partitions.
+    /// Redrives or discards one partition's parked messages, page by page to the end. The client
+    /// cannot do the paging, because its single cursor cannot resume several partitions.
     async fn unpark(self, partition: u32, per_second: u32) -> Result<UnparkPage, E> {
         let mut sum = UnparkPage::default();
         let mut next = Some(0);

@@ -19,7 +19,7 @@ pub enum Kind {
     Empty,
     /// Messages wait to be relayed to another partition.
     InTransit,
-    /// The queue's new partitions wait until its messages from before the partitioning are done.
+    /// The queue was just partitioned. Its new partitions wait until the older messages are done.
     Partitioning,
     /// Any other obstacle.
     Other,
@@ -99,22 +99,23 @@ impl<T> Merger<T> {
         let is_complete = self.answered == self.partitions;
         let is_in_transit = all.iter().any(|one| kind_of(one) == Kind::InTransit);
         for (kind, count) in self.common {
-            // Except for a pause, an obstacle concerns the whole queue only if every partition
-            // answered: a silent one may be the only one with a consumer.
+            // An obstacle concerns the whole queue only if every partition answered. For example, a
+            // silent partition may be the only one with a consumer. A pause is the exception: it
+            // needs only the partitions that answered.
             let is_common = count == self.answered
                 && (kind == Kind::Paused || is_complete)
                 && (kind != Kind::Empty || !is_in_transit);
             if is_common && let Some(first) = all.iter_mut().find(|one| kind_of(one) == kind) {
                 first.partition = None;
             }
-            // Report an obstacle of the whole queue only once. Never report a single empty
-            // partition, which is no obstacle while others have messages.
+            // Report an obstacle of the whole queue only once. Never report that a single partition
+            // is empty, because that is no obstacle while other partitions have messages.
             if is_common || kind == Kind::Empty {
                 all.retain(|one| kind_of(one) != kind || one.partition.is_none());
             }
         }
-        // Keep only partition 0's `Partitioning` obstacle, which names the message that the other
-        // partitions wait for.
+        // Keep the `Partitioning` obstacle only for partition 0. That one names the message that
+        // the other partitions wait for.
         all.retain(|one| kind_of(one) != Kind::Partitioning || one.partition == Some(0));
         all.truncate(OBSTACLES_MAX);
         all

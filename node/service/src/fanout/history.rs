@@ -49,8 +49,8 @@ impl<E: AskError> Question<(), Vec<Point>, E> {
     }
 }
 
-/// Adds to `point` the values of the point in `others` that is nearest in time, since each shard's
-/// leader samples on its own schedule.
+/// Finds the sample in `others` that is nearest in time to `point`, and adds its values to `point`.
+/// The times rarely match exactly, because each shard's leader samples on its own schedule.
 fn add_nearest(point: &mut Point, others: &[Point], distance_max_ms: u64) {
     let distance = |other: &&Point| other.time_ms.abs_diff(point.time_ms);
     let later = others.partition_point(|other| other.time_ms < point.time_ms);
@@ -60,8 +60,8 @@ fn add_nearest(point: &mut Point, others: &[Point], distance_max_ms: u64) {
         point.is_partial = true;
         return;
     };
-    // Round before adding, because other nodes send rounded rates and the sum must not depend on
-    // which node leads.
+    // Round before adding, so that the sum does not depend on which node leads. Rates from other
+    // nodes arrive already rounded.
     let add = |sum: &mut f64, rate| *sum = rounded(*sum) + rounded(rate);
     add(&mut point.rates.published, other.rates.published);
     add(&mut point.rates.acknowledged, other.rates.acknowledged);

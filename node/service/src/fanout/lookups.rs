@@ -26,7 +26,8 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<T>, E> {
 
 /// Status lookups across partitions. The `u64` input is how long to wait, in milliseconds.
 impl<T: Send + 'static, E: AskError> Question<u64, T, E> {
-    /// The status of the latest message with an id, whose key may have placed it in any partition.
+    /// The status of the latest message with this id. Any partition may have it, because the
+    /// message's key may have chosen the partition.
     ///
     /// # Errors
     /// No partition has the id, or one that may have a later message failed.
@@ -65,8 +66,8 @@ impl<T: Send + 'static, E: AskError> Question<u64, T, E> {
                 answer => Some(published_at_ms(&answer?)),
             });
         }
-        // If no partition has the id, ask partition 0, which then returns the error for an unknown
-        // id.
+        // If no partition has the id, choose partition 0. Asking it then produces the error for an
+        // unknown id.
         Ok(merge::latest(times, |time| *time).map_or(0, |(partition, _)| partition))
     }
 }

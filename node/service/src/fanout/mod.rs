@@ -1,8 +1,8 @@
 //! Sends a request to the leaders of several partitions, and merges their answers.
 //!
 //! A protocol describes the request as a [`Question`]: how this node answers it, and how it is sent
-//! to another node. The protocol supplies the wire format because nodes of older releases
-//! understand only that one. This module chooses the leaders, and bounds the time and concurrency.
+//! to another node. Each protocol supplies its own wire format, because nodes of older releases
+//! understand no other. This module chooses the leaders, and bounds the time and concurrency.
 
 mod changes;
 pub mod explain;
@@ -42,7 +42,8 @@ const CONCURRENCY: usize = 16;
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
-/// Whether a request to a partition changes anything, which determines what a timeout means.
+/// Whether a request to a partition changes anything. If it does, a timeout means that the outcome
+/// is unknown.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Effect {
     /// The request only reads.
@@ -53,8 +54,8 @@ pub enum Effect {
 
 /// Why a request that was to be forwarded to another node got no answer.
 pub enum ForwardError<E> {
-    /// Nothing was sent, so this node handles the request: it either leads now, or reports that it
-    /// does not.
+    /// Nothing was sent, so this node handles the request itself. It either leads by now, or
+    /// answers that it is not the leader.
     Unsent,
     /// The leader refused the request, or the request or its answer was lost.
     Failed(E),
@@ -260,8 +261,9 @@ where
     T: Send + 'static,
     E: From<Late> + Send + 'static,
 {
-    /// Asks each shard once, about the items in its partitions. Each item comes with its
-    /// partition's namespace. All shards are asked at once, so a stalled one delays no other.
+    /// Groups `items` by shard, and sends one request to each shard. Each item comes with its
+    /// partition's namespace. All shards are asked concurrently, so a stalled shard delays no
+    /// other.
     pub fn ask_each_shard(
         &self,
         items: impl IntoIterator<Item = (String, Item)>,

@@ -1,8 +1,8 @@
 //! A long poll over all partitions of a queue.
 //!
-//! Waiting in a receive at each partition would lease messages that the response cannot hold, and
-//! lose them with `auto_ack`. So the poll asks which partitions have ready messages, and receives
-//! from one at a time.
+//! The poll asks which partitions have ready messages, and then receives from one partition at a
+//! time. Waiting in a receive at every partition would lease more messages than the response can
+//! hold. With `auto_ack`, the extra messages would be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,10 +20,11 @@ use crate::error::reason::Reason;
 use crate::error::{CommandError, Unavailable};
 use crate::messages::ready::CountsDigest;
 
-/// How many partitions are probed for ready messages ahead of the one that is being received from.
+/// How many partitions a long poll probes for ready messages in advance, while it receives from the
+/// current partition.
 const PROBES_AHEAD: usize = 8;
-/// A partition whose probe for ready messages takes longer than this is passed over for the next
-/// one.
+/// If a partition takes longer than this to say whether it has ready messages, the long poll moves
+/// on to the next partition.
 const SLOW_PROBE_AFTER: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delays before a partition is probed again after an empty receive, or after a failure.
@@ -59,14 +60,15 @@ type WatchLock = tokio::sync::Mutex<()>;
 pub(crate) struct Polls {
     count: AtomicU64,
     /// One lock per subscription, so that only one of its waiting long polls watches the
-    /// partitions. Otherwise one message would make every poll attempt a receive, which writes to
-    /// the Raft log.
+    /// partitions. Otherwise one message would make every poll attempt a receive, and each receive
+    /// writes to the Raft log.
     watch_locks: Mutex<BTreeMap<[String; 3], Weak<WatchLock>>>,
 }
 
 impl Polls {
-    /// Picks the partition at which a poll starts. The counter is hashed, because a caller that
-    /// alternates between queues would otherwise always start at the same partition.
+    /// Picks the partition at which a long poll starts. The poll counter is hashed. With plain
+    /// round robin, a caller that alternates between queues could always start at the same
+    /// partition.
     fn first_partition(&self, partitions: u32) -> u32 {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
         of_key(&count.to_le_bytes(), partitions)
@@ -83,8 +85,8 @@ impl Polls {
     }
 }
 
-/// Long polls over partitions. The underlying request receives from one partition without waiting,
-/// and yields `None` if that has no messages.
+/// Long polls over partitions. The underlying request receives from one partition without waiting.
+/// It yields `None` if that partition has no messages.
 impl<T: Send + 'static, E: AskError> Question<(), Option<T>, E> {
     /// Waits up to `wait` for messages in any partition.
     ///
@@ -148,8 +150,8 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
         let probe = self.probe.clone();
         let partitions = self.partitions;
         let mut slow = Vec::new();
-        // Run each probe as a task: an unpolled future could block the connection to the leader
-        // that the receive also needs.
+        // Run each probe as a task, so that it is always polled. An unpolled probe could block the
+        // connection to the leader, and the receive needs the same connection.
         let start = move |step| {
             let partition = (first + step) % partitions;
             let now = Instant::now();
@@ -174,8 +176,8 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
                 return Ok(Some(messages));
             }
         }
-        // Wait for the slow partitions only if no time remains for the long poll, which would
-        // otherwise cover them.
+        // Wait for the slow partitions here only if no time remains for a long poll. Otherwise the
+        // long poll covers them.
         if Instant::now() + SLOW_PROBE_AFTER >= self.deadline {
             let mut slow: stream::FuturesUnordered<_> = slow.into_iter().collect();
             while let Some((partition, probed)) = slow.next().await {
@@ -243,8 +245,8 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
         let taken = match taken {
             // The caller has hit a limit, which does not make the partition unavailable.
             Err(error) if error.reason() == Reason::Overloaded => return Err(error),
-            // Treat a missing queue or subscription as empty: a new one exists in partition 0
-            // before it reaches the others.
+            // Treat a missing queue or subscription as empty. It may be new, and not have spread
+            // from partition 0 to this partition yet.
             Err(error) if partition > 0 && is_missing(&error) => None,
             taken => IfUnavailable::Skip.skip_or_fail(taken)?,
         };

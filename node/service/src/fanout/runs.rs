@@ -50,8 +50,8 @@ impl<E: AskError> Question<(), (), E> {
                 found => return found,
             }
         }
-        // If no partition has the workflow run, return its most likely partition, which then
-        // reports the run as unknown.
+        // If no partition has the workflow run, return its most likely partition. A request to that
+        // partition then fails with `UNKNOWN_RUN`.
         failure.map_or(Ok(likely), Err)
     }
 }

@@ -79,8 +79,8 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<Encoded<T>>, E> {
         partitioned: &BTreeMap<String, u32>,
     ) -> Result<Vec<T>, E> {
         let budget = self.service.send_budget();
-        // Partition 0 has every queue, so one page from each other partition covers at least the
-        // queues on partition 0's page.
+        // One page from each other partition is enough. Partition 0 has every queue, so another
+        // partition's page reaches at least as far as partition 0's.
         let partitions = partitioned.values().copied().max().unwrap_or(0);
         let mut answers = self.ask_each(1..partitions, ());
         let mut bytes = found.iter().map(|one| one.bytes).sum();

@@ -34,7 +34,7 @@ pub struct Stats {
     pub in_transit: Option<u64>,
 }
 
-/// Rounds a rate to two decimals, so that a moving average reaches zero.
+/// Rounds a rate to two decimals. Without rounding, a moving average would never reach zero.
 pub fn rounded(rate: f64) -> f64 {
     (rate * 100.0).round() / 100.0
 }
@@ -100,8 +100,8 @@ impl Stats {
         }
     }
 
-    /// Sums the statistics of a queue's subscriptions. The publish counts are the same in each, and
-    /// so are not added up.
+    /// Sums the statistics of a queue's subscriptions. Publish counts are not summed, because every
+    /// subscription reports the same ones.
     pub fn of_queue(subscriptions: impl Iterator<Item = Self>) -> Self {
         subscriptions.fold(Self::default(), |sum, one| Self {
             published: one.published,

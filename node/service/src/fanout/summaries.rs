@@ -13,7 +13,7 @@ use super::{AskError, IfUnavailable, Question};
 use crate::error::QueryError;
 use crate::{Context, Service};
 
-/// A page of queue summaries ends with the queue that brings its total to this many subscriptions.
+/// A page of queue summaries ends once its queues have this many subscriptions in total.
 const PAGE_SUBSCRIPTIONS: usize = 2000;
 
 /// A queue with the statistics of its subscriptions.
@@ -118,8 +118,8 @@ impl<E: AskError> Question<Names, Vec<Summary>, E> {
             for queue in page.iter_mut().filter(|queue| partition < queue.partitions) {
                 match found.binary_search_by(|it| it.name.cmp(&queue.name)) {
                     Ok(at) => found[at].subs.iter().for_each(|part| queue.add(part)),
-                    // The partition is down, the queue has not reached it yet, or a restore has
-                    // lost it there.
+                    // Leave the partition out. Either it is down, or it lacks the queue because the
+                    // queue is new or was lost in a restore.
                     Err(_) => queue.unavailable.push(partition),
                 }
             }

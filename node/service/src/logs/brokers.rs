@@ -15,15 +15,18 @@ const FRESH_FOR: Duration = Duration::from_millis(25);
 /// How long to wait for responses. For a slower node, its previous response is used.
 const ANSWER_WAIT: Duration = Duration::from_millis(250);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// An unresponsive node stays listed for this long, since some clients would otherwise forget its
-/// connection.
+/// How long an unresponsive node stays in the list of brokers. Some clients forget their connection
+/// to a broker that is no longer listed.
 const LISTED_FOR: Duration = Duration::from_secs(30);
-/// Nodes are also polled in the background, so that a failed node's address is already known.
+/// How often the nodes are polled in the background. That way, a node's address is already known
+/// when the node fails.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a request waits for an election. A client's own retry would take longer.
+/// How long a request waits for a leader election. Waiting here is faster than the client's own
+/// retry.
 const ELECTION_WAIT: Duration = Duration::from_millis(300);
 
-/// A node's response to a poll. Tags are frozen, because nodes of different releases use them.
+/// A node's response to a poll for its listeners and leaderships. The protobuf tags must not
+/// change, because nodes of different releases exchange this message.
 #[derive(Clone, prost::Message)]
 pub struct Hello {
     /// The advertised address of each listener.

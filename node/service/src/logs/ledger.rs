@@ -44,7 +44,8 @@ pub struct LedgerWrite {
 }
 
 impl Service {
-    /// The keys with a prefix that follow `after`, as far as this node has applied the log.
+    /// A page of the KV entries whose keys start with `prefix` and sort after `after`. Reads this
+    /// node's applied state, without a read barrier.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -80,8 +81,8 @@ impl Service {
         Ok(first.into_iter().find(|entry| entry.key == key))
     }
 
-    /// Whether deleting a namespace also deletes the keys in which the gateway records refused
-    /// topic creations. That requires format version 7.
+    /// Whether deleting a namespace also deletes the Kafka gateway's records of refused topic
+    /// creations. It does from format version 7.
     pub fn deletes_refused_topics(&self, context: &Context) -> bool {
         context
             .served()

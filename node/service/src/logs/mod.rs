@@ -95,8 +95,8 @@ impl Service {
         })
     }
 
-    /// The approximate time of the last data loss in shard 0, the context's shard or the
-    /// partition's shard.
+    /// The approximate time of the most recent data loss in any of three shards: shard 0, the
+    /// context's shard, and the shard of `partition`.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -177,7 +177,7 @@ impl Service {
         })
     }
 
-    /// All producers of a partition, unless there are more than `count_max`.
+    /// All Kafka producers of a partition. Returns `None` if there are more than `count_max`.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -238,8 +238,8 @@ impl Service {
         })
     }
 
-    /// A subscription's settings, and two numbers that distinguish it from other subscriptions that
-    /// have had its name; see [`read::sub_identity`].
+    /// A subscription's settings and its identity. The identity is two numbers that distinguish it
+    /// from other subscriptions with the same name. See [`read::sub_identity`].
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -266,8 +266,8 @@ impl Service {
         }
     }
 
-    /// Builds a response with `make`, which also returns its size. If the namespace's share of the
-    /// send budget is exhausted, waits for capacity and builds it again.
+    /// Builds a response with `make`, which returns the response and its size. If the owner's share
+    /// of the send budget is exhausted, this waits for capacity and calls `make` again.
     pub async fn within_send_budget<T>(
         &self,
         owner: &str,
@@ -310,8 +310,8 @@ impl Service {
         batch.sent_bytes = batch
             .sent_bytes
             .filter(|_| served.shard.replica.written_version() >= JOINS);
-        // Do not reject a sequenced batch for a schema violation yet: it may be the retry of a
-        // stored batch, which only the state machine can tell.
+        // Do not reject a batch with sequence numbers for a schema violation yet. It may be the
+        // retry of a batch that is already stored, and only the state machine can tell.
         let violation;
         (batch.rule, violation) = match self.validate_append(context, &batch).await {
             Err(error @ CommandError::Refused(_)) if batch.sequence.is_some() => (0, Some(error)),
@@ -408,8 +408,8 @@ impl Service {
         .await
     }
 
-    /// If `done` reports that a queue change is still in transit, waits until the change reaches
-    /// all partitions or the deadline passes.
+    /// Waits until a change to a queue reaches all its partitions, or until the deadline. `done` is
+    /// the change's result, and is returned at once unless it is `InTransit`.
     ///
     /// # Errors
     /// The change's own error, or [`CommandError::InTransit`] after the deadline.
@@ -422,7 +422,8 @@ impl Service {
         while matches!(done, Err(CommandError::InTransit(_)))
             && tokio::time::Instant::now() < deadline
         {
-            // Pause between attempts, because the wait fails at once for a blocked outbox.
+            // Pause between attempts. `await_definitions` fails at once while the relay to a
+            // partition is blocked.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             done = self.await_definitions(context, queue).await;
         }

@@ -55,8 +55,9 @@ pub type Events<E> = Ready<Result<Event, ConsumerEnded<E>>>;
 
 /// A request that is queued for its response, in request order.
 enum QueuedRequest<E> {
-    /// A settle, with the client's request id and the time at which the request was read. An early
-    /// timestamp lets the client estimate this node's clock more accurately.
+    /// A settle, with the client's request id and the time at which the request was read. Reporting
+    /// that time, rather than the time of the response, gives the client a better estimate of this
+    /// node's clock.
     Settle(u64, (u64, Instant), Vec<Pending>, Traced),
     /// An empty settle, which only asks for the time.
     Time(u64, u64),
@@ -96,8 +97,8 @@ struct Session<E> {
     session_timeout: Duration,
     /// The replicated time at which the attach was requested.
     now_ms: u64,
-    /// Whether, at the attach, the subscription's other partitions were waiting for this one to
-    /// finish its older messages.
+    /// Whether the subscription's other partitions were waiting for this partition to finish its
+    /// older messages, as of the attach.
     holds_others: bool,
     _old: Option<OldStream>,
     events: Outgoing<Result<Event, ConsumerEnded<E>>>,
@@ -192,8 +193,8 @@ impl Service {
         Ok(ready)
     }
 
-    /// Refuses a subscription that acknowledges on delivery. Detaches the session first, which
-    /// releases its leases before any is acknowledged.
+    /// Builds the refusal for a subscription that acknowledges on delivery. The session is detached
+    /// first, so that its leases are released before any of them is acknowledged.
     async fn refuse_auto_ack(&self, context: &Context, attached: &Attached) -> CommandError {
         let detach = Detach {
             consumer: attached.consumer,
@@ -210,8 +211,8 @@ impl Service {
     }
 }
 
-/// Whether `context` names partition 0 of a newly partitioned queue, whose other partitions deliver
-/// nothing until its older messages are done.
+/// Whether `context` names partition 0 of a newly partitioned queue that still has older messages.
+/// The other partitions deliver nothing until those messages are done.
 fn blocks_other_partitions(
     shard: &Shard,
     context: &Context,
@@ -245,9 +246,9 @@ impl<E> Session<E> {
             () = self.events.closed() => (Err(StreamEnd::ByClient), false),
             end = self.read(requests, ordered) => (Err(end), false),
         };
-        // The reader has been dropped, so the writer ends after the last response. Let it finish:
-        // the client resends its unanswered settles to the next leader, but that leader cannot
-        // report the outcome of settles that were proposed here.
+        // Let the writer answer the settles in flight. It ends after the last response, because the
+        // reader has been dropped. The client would resend unanswered settles to the next leader,
+        // but that leader cannot report the outcome of settles proposed here.
         if is_leaving
             && matches!(
                 tokio::time::timeout(FINISH_TIMEOUT, write).await,
@@ -265,8 +266,9 @@ impl<E> Session<E> {
         }
     }
 
-    /// Returns when the client must attach again to learn of a change: its queue was partitioned
-    /// while it names no partition, or the other partitions no longer wait for this one.
+    /// Returns when the client must attach again to learn of a change in partitioning. For a client
+    /// that names no partition, the change is that its queue became partitioned. For other clients,
+    /// it is that the other partitions no longer wait for this one.
     async fn await_partitioning(&self) {
         let namespace = self.context.namespace();
         if !namespace.contains('@') {
@@ -299,8 +301,8 @@ impl<E> Session<E> {
             if buggify("node/consume/stop_reading") {
                 return Unavailable::NoQuorum.into();
             }
-            // Reserve the queue slot before submitting, so that a detach is queued before the
-            // writer is notified that the session has ended.
+            // Reserve a slot in `ordered` before submitting. A detach is then queued for its
+            // response before the writer learns that the session has ended.
             let Ok(place) = ordered.reserve().await else {
                 return std::future::pending().await;
             };
@@ -360,7 +362,7 @@ impl<E> Session<E> {
                     credit,
                     away: 0,
                 };
-                // A credit of 0 need not be proposed at once: no delivery waits for it, and it
+                // A credit of 0 can wait for the next Raft entry. No delivery depends on it, and it
                 // still precedes every later publish in the log.
                 let urgency = if credit == 0 {
                     Urgency::WithNext
@@ -573,8 +575,9 @@ impl<E> Session<E> {
         LEAST_BYTES
     }
 
-    /// Acknowledges messages before they are sent, in as many settles as needed. Returns the
-    /// rejected ranges, which now belong to another consumer and must not be sent.
+    /// Acknowledges a lease's messages before they are sent, in as many settles as needed. Returns
+    /// the ranges whose acknowledgement was refused. Those now belong to another consumer, and must
+    /// not be sent.
     async fn acknowledge(&self, lease: &Lease) -> Result<Vec<NotSettled>, StreamEnd<E>> {
         let mut refused = Vec::new();
         for begin in (0..u64::from(lease.count)).step_by(SETTLE_MESSAGES_MAX as usize) {

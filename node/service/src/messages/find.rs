@@ -14,7 +14,8 @@ use crate::budgets::send_budget::LEAST_BYTES;
 use crate::error::QueryError;
 use crate::{Context, Service};
 
-/// One call adds whole queues to its search until it has at least this many subscriptions.
+/// Limits how many subscriptions one call searches. The call adds whole queues until it reaches
+/// this number, so the last queue may exceed it.
 const SUBSCRIPTIONS_MAX: usize = 20;
 /// The maximum number of matches from one scan of a subscription.
 const MATCHES_MAX: u32 = 20;
@@ -107,7 +108,8 @@ impl Service {
             .await?;
         let mut found = self.search(context, &search, MATCHES_MAX, shorten).await?;
         if found.next != 0 && found.messages.len() >= MATCHES_MAX as usize {
-            // Newer substring matches must not crowd out whole-word matches.
+            // Search for whole-word matches separately, so that newer substring matches cannot
+            // crowd them out.
             let whole = Search {
                 is_whole: true,
                 ..search.clone()

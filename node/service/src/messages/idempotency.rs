@@ -26,9 +26,9 @@ use crate::{Context, Service};
 
 /// The maximum length of an idempotency key.
 pub const KEY_BYTES_MAX: usize = 255;
-/// Before format version 6, idempotency records count towards a namespace's key limit. Once the
-/// namespace has this many keys, new records are refused, to leave capacity for the application's
-/// own keys.
+/// The number of KV keys in a namespace at which new idempotency records are refused, before format
+/// version 6. In those versions, the records count towards the namespace's key limit. This lower
+/// limit leaves room for the application's own keys.
 const NAMESPACE_KEYS_MAX: u64 = KV_KEYS_MAX / 10 * 9;
 
 /// Identifies a request across retries.
@@ -94,7 +94,8 @@ impl Service {
             Refusal::UnknownProducer | Refusal::ProducerFenced { .. },
         )) = result
         {
-            // The session expired while it was idle, or a client took it over.
+            // Forget the cached producer session, and retry with a new one. It expired while idle,
+            // or a client took it over.
             context
                 .served()?
                 .idempotency
@@ -106,8 +107,8 @@ impl Service {
                 .await;
         }
         let mut done = match result {
-            // Look for an earlier attempt's result, because that attempt may have caused this
-            // refusal by settling the lease or filling the queue.
+            // Look for the result of an earlier attempt. That attempt may itself have caused this
+            // refusal, by settling the lease or filling the queue.
             Err(
                 error @ (CommandError::Refused(_)
                 | CommandError::NoSpace(_)
@@ -173,8 +174,9 @@ impl Service {
             .await
     }
 
-    /// Returns the namespace's producer session and its next sequence number. Receipts are never
-    /// acknowledged, so a session fills up; it is then left to expire, and a new one is opened.
+    /// Returns this node's producer session for the namespace's idempotent requests, and its next
+    /// sequence number. The session fills up, because its receipts are never acknowledged. A full
+    /// session is left to expire, and a new one is opened.
     async fn next_sequence(
         &self,
         context: &Context,
@@ -234,8 +236,9 @@ impl Service {
     }
 }
 
-/// Validates a keyed transaction and authorizes the caller's parts of it. The command itself skips
-/// the permission check, because it also writes the reserved idempotency record.
+/// Validates a transaction that has an idempotency key, and authorizes the parts that the caller
+/// supplied. The final command skips the permission check, because it also writes the reserved
+/// idempotency record.
 fn check_keyed(
     context: &Context,
     transaction: &Transaction,

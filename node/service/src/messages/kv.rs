@@ -57,8 +57,8 @@ impl Service {
         let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
         self.visible_keys(context, needs, prefix, after, limit, |entry| {
-            // Check each key too, because a grant for the prefix does not cover the keys that store
-            // MQTT state.
+            // Check the permission for each key too. A grant for the prefix does not cover the keys
+            // that store MQTT state.
             let need = Need::To(Permission::Peek, Subject::Key(&entry.key));
             permit_key(context, entry).is_ok() && context.permit(need).is_ok()
         })
@@ -129,7 +129,8 @@ impl Service {
             let ((mut entries, more), index) = page.await?;
             after = entries.last().map_or(after, |last| last.key.clone());
             if after.starts_with(IDEMPOTENCY_PREFIX) {
-                // Idempotency records have hexadecimal names, so this skips all of them.
+                // Skip all remaining idempotency records. Their names are hexadecimal, so they sort
+                // before `z`.
                 after = format!("{IDEMPOTENCY_PREFIX}z");
             }
             entries.retain(|entry| !entry.key.starts_with(IDEMPOTENCY_PREFIX) && is_visible(entry));

@@ -98,8 +98,8 @@ impl Service {
         Ok(holders.iter().zip(&leases).map(result).collect())
     }
 
-    /// Settles leases one by one. Only a transaction can carry a result or progress, and a
-    /// transaction fails as a whole, so each lease with either gets its own transaction.
+    /// Settles each lease in its own transaction. Results and progress need a transaction, and a
+    /// shared transaction would fail for all leases if one were refused.
     fn settle_singly<'a>(
         &'a self,
         context: &'a Context,
@@ -160,8 +160,8 @@ impl Service {
         leases.iter().filter_map(holder).collect()
     }
 
-    /// Ends one-shot sessions that no longer hold leases. The session timer would end them a second
-    /// later, but with order `total` the next receiver would have to wait until then.
+    /// Ends one-shot sessions that no longer hold leases. Otherwise such a session lasts another
+    /// second until it times out, and with order `total` it blocks the next receiver meanwhile.
     pub(crate) async fn end_finished_sessions(
         &self,
         context: &Context,
@@ -180,8 +180,9 @@ impl Service {
                     generation: session.generation,
                     died: false,
                 };
-                // The caller need not wait: its next command comes after this one in the log. But a
-                // command that nobody awaits is not proposed, so a background task awaits it.
+                // Await the detach in a background task, because a command that nobody awaits is
+                // dropped. The caller need not wait: its next command follows the detach in the
+                // log.
                 if let Ok(pending) = self.submit(context, detach).await {
                     self.0.background.spawn(
                         self.0
@@ -195,8 +196,8 @@ impl Service {
     }
 }
 
-/// Checks the number of leases, and rejects duplicates, because results are matched to leases by
-/// position.
+/// Checks the number of leases, and rejects a lease that is listed twice. Results are matched to
+/// leases by message position, so a duplicate would be ambiguous.
 fn check_leases(leases: &[Range]) -> Result<(), Refusal> {
     check_at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
     let mut seen = BTreeSet::new();

@@ -32,7 +32,8 @@ pub struct Group {
 pub struct Groups {
     /// The groups, keyed by their messages' last failure reason.
     pub by_reason: BTreeMap<String, Group>,
-    /// The number of messages that are parked only because their key is parked.
+    /// The number of messages that are parked only because another message with their key is
+    /// parked.
     pub with_key: u64,
     /// The position to continue from; 0 at the end.
     pub next: u64,
@@ -96,8 +97,8 @@ impl Service {
         context: &Context,
         search: Search,
     ) -> Result<(u64, u64), QueryError> {
-        // As in the state machine, position ranges and filters do not select messages that are
-        // parked only because their key is parked.
+        // Some messages are parked only because their key is parked. A position range or a filter
+        // never selects those, as in the state machine.
         let Selector {
             from_position,
             to_position,
@@ -129,8 +130,8 @@ impl Service {
     ) -> Result<(u64, u64), CommandError> {
         let search = only_parked(search);
         context.permit(Need::To(Permission::Redrive, Subject::Queue(&search.queue)))?;
-        // Only adjacent positions share a range: a gap may hold a message that is parked after the
-        // scan.
+        // Merge only adjacent positions into a range. A range with a gap could include a message
+        // that is parked after this scan.
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         let collect = |Peeked { position, .. }, _| {
             match ranges.last_mut() {

@@ -36,7 +36,8 @@ use crate::{Context, Ended, Service, check};
 const BATCHES_UNANSWERED_MAX: usize = 256;
 /// The memory overhead of an in-flight message, in addition to its own bytes.
 const MESSAGE_BYTES: usize = 64;
-/// How many batches skip the precheck after a queue was found to have no limits.
+/// How many batches may skip the check of a queue's limits, after a check found that the queue has
+/// none.
 const BATCHES_UNCHECKED_MAX: u32 = 64;
 /// How many responses are buffered for the client.
 const ANSWERS_WAITING_MAX: usize = 64;
@@ -106,7 +107,7 @@ struct Session {
 #[derive(Default)]
 struct LimitCheck {
     queue: String,
-    /// How many more batches skip the check.
+    /// How many more batches may skip the check of the queue's limits.
     batches_left: u32,
     /// The number of rejected batches at the time of the check.
     refused: u64,
@@ -302,7 +303,7 @@ impl Session {
     }
 
     /// Returns the refusal that a publish would get, if any. A queue without limits accepts
-    /// everything, so it is rechecked only periodically and after a refusal.
+    /// everything, so such a queue is checked again only periodically or after a refusal.
     async fn precheck(&mut self, command: &Measured) -> Result<Option<Refusal>, CommandError> {
         let Some(Op::Publish(Publish { queue, .. })) = command.op() else {
             return Ok(None);
@@ -428,15 +429,17 @@ pub(crate) fn pack_with(
     Ok((lengths, bytes, attributes))
 }
 
-/// Whether the batch has messages beyond `last_seq`, the last one stored when the session was
-/// opened. A resent batch needs no disk space, and must still get its receipt.
+/// Whether the batch has new messages, with sequence numbers above `last_seq`. `last_seq` is the
+/// last one that was stored when the session was opened. A resent batch needs no disk space, and
+/// must get its receipt even on a full disk.
 fn needs_disk_space(batch: &Batch, last_seq: u64) -> bool {
     let end = batch.first_seq.saturating_add(batch.messages.len() as u64);
     batch.first_seq == 0 || end > last_seq.saturating_add(1)
 }
 
 /// An upper bound on how many of the batch's messages were already stored when the session was
-/// opened. They skip schema validation, so a resend gets its receipt even under a stricter schema.
+/// opened. Those messages skip schema validation, so that a resend gets its receipt even under a
+/// stricter schema.
 fn stored_count(batch: &Batch, last_seq: u64) -> usize {
     match batch.first_seq {
         0 => 0,
@@ -472,8 +475,9 @@ async fn answer_in_order<E>(
                 match answer {
                     Ok(Ok(Reply::Published { positions })) => Ok(positions),
                     Ok(Ok(Reply::Relaying { positions, transit })) => {
-                        // Wait for the relay, because no later batch may be confirmed first. If the
-                        // wait fails, the stream ends and the client resends this batch.
+                        // Wait until the messages are relayed to their partitions, because no later
+                        // batch may be confirmed before this one. If the wait fails, the stream
+                        // ends and the client resends this batch.
                         match service
                             .await_transit(context, Some(transit), STREAM_WAIT)
                             .await
@@ -484,8 +488,8 @@ async fn answer_in_order<E>(
                     }
                     Ok(Ok(_)) => Ok(Vec::new()), // the session was closed
                     Ok(Err(refusal)) => match CommandError::from(refusal) {
-                        // Later batches would be rejected too, so the client has to reconnect with
-                        // its updated permissions.
+                        // End the stream, because later batches would be rejected too. The client
+                        // has to reconnect, for example to pick up its changed permissions.
                         changed @ CommandError::Unavailable(_) => return Some(changed.into()),
                         refused => Err(refused),
                     },

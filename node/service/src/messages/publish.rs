@@ -65,7 +65,8 @@ impl Service {
             .ok()
             .and_then(|served| served.lanes.take(&key))
         {
-            // If the node stops during the write, the group's callers get an unknown outcome.
+            // If the node stops during the write, the publishers of these messages get an unknown
+            // outcome.
             self.0
                 .stopping
                 .run_until_cancelled(Box::pin(self.write_group(&context, &key.1, group)))

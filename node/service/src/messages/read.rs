@@ -33,7 +33,8 @@ pub struct Wanted {
 /// The stream of pages. The last item may be the reason why it ended.
 pub type Parts = Ready<Result<Page, QueryError>>;
 
-/// A reader's first page, or only the page's start position if the send budget was exhausted.
+/// A reader's first page. If the send budget had no room for the page, only its start position is
+/// kept.
 enum First {
     Read(Page, Permit),
     At(u64),

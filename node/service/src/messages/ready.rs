@@ -13,15 +13,16 @@ use crate::access::Need;
 use crate::error::{Overload, QueryError, Unavailable};
 use crate::{Context, Service};
 
-/// The minimum interval between reads, for a busy queue whose messages go to other consumers.
+/// The minimum interval between checks for a ready message. Without it, a busy queue whose messages
+/// go to other consumers would cause constant reads.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(25);
-/// How long until a receive is retried although the subscription's counts are unchanged. A message
-/// can become deliverable without changing them.
+/// How long until an empty receive is retried even if the subscription's message counts are
+/// unchanged. A message can become deliverable without changing the counts.
 const RETRY_UNCHANGED: Duration = Duration::from_secs(2);
 
-/// A digest of a subscription's counts. Messages that wait for an earlier one with the same key
-/// count as ready, so a receive may return nothing. Since a receive writes to the log, it is not
-/// repeated until the counts change.
+/// A digest of a subscription's message counts. A receive that returned nothing is not repeated
+/// until the digest changes, because each receive writes to the Raft log. A receive can be empty
+/// despite ready messages, if they wait for an earlier message with the same key.
 pub type CountsDigest = u64;
 
 fn counts_digest(stat: &Stat) -> CountsDigest {
@@ -38,8 +39,9 @@ fn counts_digest(stat: &Stat) -> CountsDigest {
 }
 
 impl Service {
-    /// Waits up to `wait_ms` for a ready message, and returns the digest of the counts if there is
-    /// one. `tried` is the digest at which a receive last returned nothing.
+    /// Waits up to `wait_ms` for a ready message. If one is ready, returns a digest of the
+    /// subscription's message counts. `tried` is the digest at which a receive last returned
+    /// nothing.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -80,8 +80,8 @@ struct Call {
 
 impl Service {
     /// Leases messages. The leases last until they are settled or expire, even across a leader
-    /// change. Memory for the response is reserved before any message is acknowledged, so the
-    /// response cannot be refused afterwards.
+    /// change. Memory for the response is reserved before any message is acknowledged, so a lack of
+    /// memory cannot lose acknowledged messages.
     ///
     /// # Errors
     /// See [`CommandError`]. Messages that a failed call has leased are delivered again.

@@ -15,8 +15,9 @@ const FAN_OUT_INTERVAL: Duration = Duration::from_millis(10);
 const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Service {
-    /// Proposes a transaction again until the state machine stops postponing it for lack of routing
-    /// budget. `cost` is the transaction's size in memory.
+    /// Proposes a transaction repeatedly, for as long as the state machine postpones it. A
+    /// transaction is postponed if its Raft entry has used up its routing budget. `cost` is the
+    /// transaction's size in memory.
     pub(crate) async fn propose_postponed(
         &self,
         context: &Context,
@@ -41,8 +42,8 @@ impl Service {
         }
     }
 
-    /// Waits until every target queue that is not full has its copy of the messages, so that a read
-    /// after the confirmation finds them.
+    /// Waits until the fan-out `fan_out` has copied its messages to every target queue that is not
+    /// full. A read after the publish confirmation then finds the messages.
     pub(crate) async fn await_fan_out(
         &self,
         context: &Context,
@@ -50,8 +51,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         let shard = self.shard(context)?;
         let deadline = tokio::time::Instant::now() + FAN_OUT_TIMEOUT;
-        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait
-        // for.
+        // Stop waiting if the lookup is refused. That happens only if the namespace was deleted.
         while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out)
             .unwrap_or(false)
         {

@@ -121,8 +121,9 @@ fn has_word(body: &[u8], text: &str) -> bool {
     })
 }
 
-/// Whether the body contains `text`, literally or in an unescaped JSON string. Decodes one JSON
-/// string at a time, because a whole parsed body can take many times its size.
+/// Whether the body contains `text`, either literally or in a JSON string after unescaping. Strings
+/// are decoded one at a time, because parsing the whole body could take many times its size in
+/// memory.
 fn contains(body: &[u8], text: &str) -> bool {
     if text.is_empty() || String::from_utf8_lossy(body).contains(text) {
         return true;
@@ -177,8 +178,8 @@ impl Service {
             wants_more && permit.is_ok()
         };
         let mut search = search.clone();
-        // Look up an unfinished message directly by its id, so that it is found however long the
-        // queue is.
+        // Look up an unfinished message directly by its id. A scan might not reach it in a long
+        // queue.
         if let Some(id) = search
             .id
             .as_ref()
@@ -237,8 +238,8 @@ impl Service {
         Ok(from)
     }
 
-    /// Like `scan`, but backwards from the last position. Each read covers a window of positions,
-    /// which grows as long as its messages fit in one page.
+    /// Like `scan`, but backwards from the last position. Each read covers a window of positions.
+    /// The window grows for as long as its messages fit in one page.
     async fn scan_backwards(
         &self,
         context: &Context,

@@ -110,7 +110,8 @@ pub fn check_count(ranges: usize) -> Result<(), Refusal> {
     check_at_most("ranges", ranges, SETTLE_REQUEST_RANGES_MAX)
 }
 
-/// Checks a count, before any work is done on the items.
+/// Refuses a request whose `field` has more than `limit` items. Call it before doing any work on
+/// the items.
 pub(crate) fn check_at_most(
     field: &'static str,
     found: usize,
@@ -161,7 +162,7 @@ impl Reasons {
         }
     }
 
-    /// The number of a reason, counted from 1; 0 if there is none.
+    /// Adds a failure reason to the set, and returns its number, counted from 1. 0 means no reason.
     fn number_of(&mut self, mut reason: String) -> u32 {
         let length = failure::split(&reason).0.len();
         if length > REASON_BYTES_MAX {

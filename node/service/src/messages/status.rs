@@ -13,8 +13,8 @@ use crate::access::{Need, Subject};
 use crate::error::{Overload, QueryError, Unavailable};
 use crate::{Context, Service};
 
-/// How often a waiting call reads the status again. Polling is needed because a purge, a deletion
-/// or a parked key can affect any number of messages at once, and so wakes no watchers.
+/// How often a waiting call reads the message's status again. Polling is needed because some
+/// changes wake no watchers: a purge, a deletion, or the parking of a key.
 const RECHECK: Duration = Duration::from_secs(1);
 
 impl Service {

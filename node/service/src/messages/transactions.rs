@@ -27,8 +27,8 @@ use crate::{Context, Service, check};
 /// The memory overhead of each part of an in-flight transaction, in addition to its own bytes. It
 /// covers both the request and the command.
 const PART_BYTES: usize = 256;
-/// How often a response that waits for messages to reach other partitions checks whether their
-/// relay is blocked.
+/// How often to check whether a relay to another partition is blocked, while a response waits for
+/// that relay.
 const BLOCKED_POLL: Duration = Duration::from_millis(10);
 
 /// Whether a response waits for the messages that are relayed to other partitions.
@@ -217,8 +217,9 @@ impl Transaction {
         }
     }
 
-    /// The client ids of the MQTT sessions whose keys the transaction deletes. Those sessions end
-    /// before it commits, so it may contain nothing that could fail: only deletions.
+    /// The client ids of the MQTT sessions whose KV keys the transaction deletes. Those sessions
+    /// are ended before the transaction commits, so the transaction must not fail. It is therefore
+    /// refused if it contains anything but deletions.
     fn ended_mqtt_sessions(&self) -> Result<BTreeSet<&str>, Refusal> {
         let deletes = self.put.iter().filter(|put| put.delete);
         let ended = (deletes.clone()).filter_map(|put| put.key.strip_prefix(SESSION_PREFIX));
@@ -242,8 +243,8 @@ impl Transaction {
     /// the disk is full.
     fn needs_disk_space(&self) -> bool {
         let grows = |record: &Record| !record.entries.is_empty() || !record.value.is_empty();
-        // A forced cancel stores no message, and is the only way to end a workflow run on a full
-        // disk.
+        // A forced cancel of a workflow run does not count as a publish, because it stores no
+        // message. It is the only way to end a run on a full disk.
         let forced = self
             .addresses
             .iter()
@@ -254,8 +255,8 @@ impl Transaction {
             || self.record.as_deref().is_some_and(grows)
     }
 
-    /// Whether the transaction stores nothing but a few MQTT packet ids, which a subscriber needs
-    /// to drain its queue at QoS 2.
+    /// Whether the transaction stores nothing but a few MQTT packet ids. A QoS 2 subscriber must
+    /// store them to drain its queue, even on a full disk.
     fn only_records_mqtt_packets(&self) -> bool {
         let is_record = |put: &Put| put.key.starts_with(PACKETS_PREFIX) && put.value.len() <= 4096;
         matches!(&self.put[..], [put] if is_record(put)) && self.publish.is_empty()
@@ -286,8 +287,8 @@ impl Transaction {
                 value: range.report.clone()?,
             })
         });
-        // Drop results and progress before format version 6, because no subscription keeps statuses
-        // then.
+        // Drop results and progress before format version 6. They belong in message statuses, and
+        // older versions keep none.
         let reports = reports
             .filter(|_| shard.replica.written_version() >= OUTBOXES)
             .collect();
@@ -445,8 +446,8 @@ impl Service {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
             false => Default::default(),
         };
-        // Validate before taking an admission permit, because holding one meanwhile would delay
-        // other namespaces.
+        // Validate the message bodies before taking an admission permit. Holding the permit during
+        // validation would delay other namespaces.
         let validated = self
             .validate_transaction(context, &transaction, &routes)
             .await?;

@@ -14,7 +14,8 @@ use crate::access::{Need, Subject};
 use crate::error::{Overload, QueryError, Unavailable};
 use crate::{Context, Service};
 
-/// How often a waiting call reads the run again, because a deletion wakes no watchers.
+/// How often a waiting call reads the workflow run again. Polling is needed because deleting a run
+/// wakes no watchers.
 const RECHECK: Duration = Duration::from_secs(1);
 
 /// What to read of a workflow run.
@@ -58,7 +59,8 @@ impl Service {
         Refusal::unless_at_most("wait_ms", query.wait_ms, WAIT_MS_MAX, "ms")?;
         Refusal::unless_at_most("limit", query.limit, PAGE_MAX, "entries")?;
         let subject = Subject::Queue(&query.workflow);
-        // A worker replays the journal, so `consume` is enough.
+        // Accept `consume` permission in place of `peek`, because a worker must read the journal to
+        // replay it.
         let need = Some(Need::To(Permission::Consume, subject))
             .filter(|need| context.permit(*need).is_ok())
             .unwrap_or(Need::To(Permission::Peek, subject));
@@ -151,8 +153,8 @@ impl Service {
         Ok(self.query(context, [need], list).await?.0)
     }
 
-    /// Succeeds if the context's partition has the run, and, if `is_unfinished` is set, the run has
-    /// not finished. An empty id checks only the workflow.
+    /// Checks that the context's partition has the workflow run `id`. If `is_unfinished` is set,
+    /// the run must also be unfinished. An empty id checks only that the workflow exists.
     ///
     /// # Errors
     /// See [`QueryError`].

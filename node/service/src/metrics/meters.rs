@@ -105,7 +105,7 @@ impl Meters {
         self.backup_ms.store(time_ms, Ordering::Relaxed);
     }
 
-    /// Records the interval of scheduled backups, against which alerts compare a backup's age.
+    /// Records the interval of scheduled backups, so that alerts can tell when a backup is overdue.
     pub fn set_backup_interval(&self, every: Duration) {
         self.backup_interval_s
             .store(every.as_secs(), Ordering::Relaxed);

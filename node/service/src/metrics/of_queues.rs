@@ -323,8 +323,8 @@ fn subscription_stats(
 ) -> Result<Vec<(String, Stat)>, ReadError> {
     let state = shard.replica.state().read();
     let subscriptions = read::subs(&state, namespace, queue)?.into_iter();
-    // Unlike in a client's read, the time since the last entry is not capped here: an alert on
-    // message age must also fire while no entries commit.
+    // Add the full time since the last Raft entry to the message ages. Client reads cap that time,
+    // but an alert on message age must also fire while no entries commit.
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(&state)?);
     Ok(subscriptions
         .map(|sub| (sub.name, sub.stat.older_by(unstamped_ms)))

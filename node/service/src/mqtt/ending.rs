@@ -31,8 +31,9 @@ use crate::{Context, Service};
 /// How long a connection has to reopen the stream that keeps its MQTT session alive. After that, it
 /// counts as failed.
 pub(super) const GRACE_MS: u64 = 10_000;
-/// The delay before a failed attempt to publish a will or expire a session is retried. It also caps
-/// every sleep, because replicated time may advance faster than the local timer.
+/// The delay before a failed attempt to publish a will or expire a session is retried. It is also
+/// the longest sleep between deadline checks, because replicated time may advance faster than the
+/// local timer.
 const PAUSE_MS: u64 = 1000;
 /// The maximum size of a will. The rest of the session's KV value is left for its subscriptions.
 pub(super) const WILL_BYTES_MAX: usize = 16 << 10;
@@ -62,8 +63,8 @@ impl Will {
 }
 
 impl Session {
-    /// Records the end of the connection, publishes the will and ends the session if they are due,
-    /// and sets the next deadline.
+    /// Closes the session: records that its connection has ended, and publishes the will or expires
+    /// the session if either is due. Then sets the session's next deadline.
     pub(super) async fn close_and_set_deadline(&mut self) -> Result<(), CommandError> {
         let now_ms = self.now_ms()?;
         let was_open = self.row.connection != 0;
@@ -86,8 +87,9 @@ impl Session {
         Ok(())
     }
 
-    /// Publishes the closed session's will and ends the session, if they are due. The session stays
-    /// while its will waits for space, unless its client `is_waiting` to connect.
+    /// Publishes the closed session's will if it is due, and ends the session if it has expired. An
+    /// expired session is kept while its will waits for space. The exception is `is_waiting`, which
+    /// means that the client is waiting to connect.
     pub(super) async fn process_will_and_expiry(
         &mut self,
         is_waiting: bool,
@@ -200,7 +202,8 @@ impl Session {
     }
 }
 
-/// Whether a queue, a quota or the disk has no space for a message, or its binding is stopped.
+/// Whether `error` says that a message cannot be stored for now: a queue, a quota or the disk is
+/// full, or a binding is stopped.
 pub(super) fn lacks_space(error: &CommandError) -> bool {
     let reason = error.describe().reason;
     [Reason::QueueFull, Reason::QuotaReached, Reason::NoSpace].contains(&reason)
@@ -230,8 +233,9 @@ impl Service {
                 biased;
                 _ = leadership.changed() => {}
                 _ = moves.changed() => {}
-                // No connection can hold its session meanwhile. Starting again afterwards gives
-                // each a new grace period.
+                // While this leader is cut off from its majority, no connection can keep its
+                // session alive. Restart the deadline processing afterwards, so that each session
+                // gets a new grace period.
                 () = served.shard.replica.await_cut_off() => {
                     tokio::time::sleep(Duration::from_millis(PAUSE_MS)).await;
                 }

@@ -60,7 +60,7 @@ impl Hold {
         }
     }
 
-    /// Waits for the next event. None follows an eviction.
+    /// Waits for the next event. No further event follows `Evicted`.
     ///
     /// # Errors
     /// The hold must be resumed, possibly on another node.

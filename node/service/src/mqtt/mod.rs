@@ -36,8 +36,8 @@ use row::Row;
 pub use row::{Subscription, Will};
 use session::Session;
 
-/// How long a new connection waits for the client's previous connection to store what it has
-/// received.
+/// How long a new connection waits for the same client's previous connection to finish storing the
+/// messages that it has received.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest that a request may have been delayed between the gateway and the leader.
@@ -106,8 +106,9 @@ impl Service {
             check_connection(context, connection)?;
             let served = context.served()?;
             let id = (context.namespace().into(), connection.client_id.clone());
-            // Count by client id, so that a client that takes over its own session counts once. A
-            // resume ignores the quota, which must not close an existing connection.
+            // Count connections by client id, so that a client that takes over its own session
+            // counts once. A resume ignores the connection quota, because the quota must not close
+            // an existing connection.
             let mut hasher = DefaultHasher::new();
             id.hash(&mut hasher);
             // Also count the gateway's own connection now, so that consuming cannot hit the
@@ -154,8 +155,8 @@ impl Service {
                 return Ok(None);
             }
             if !is_holder {
-                // Set the deadline before the write, which may take effect even if this request is
-                // cancelled.
+                // Set the deadline before writing the session, because the write may take effect
+                // even if this request is cancelled.
                 let at_ms = session.now_ms()? + GRACE_MS;
                 served.mqtt_sessions.set_deadline(&id, Some(at_ms));
                 session.take_over(connection, open, connected_ms).await?;
@@ -208,8 +209,8 @@ impl Service {
         })
     }
 
-    /// Ends the sessions whose keys are about to be deleted. No new session can get such a key
-    /// until the result is dropped.
+    /// Ends the MQTT sessions whose KV keys are about to be deleted. The returned locks keep new
+    /// sessions from using those keys.
     pub(crate) async fn end_mqtt_sessions(
         &self,
         context: &Context,
@@ -287,7 +288,8 @@ impl Session {
             connection: connection.number,
             owner,
             expiry_seconds: open.expiry_seconds,
-            // A time in the future would lock the client out.
+            // Cap the time at now. With a future time, the client's next connections would look
+            // outdated and be refused.
             connected_ms: connected_ms.min(self.now_ms()?),
             closed_ms: 0,
             will: open.will,

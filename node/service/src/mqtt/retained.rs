@@ -26,11 +26,11 @@ use crate::{Context, Service};
 
 /// The most pages of retained messages that one request scans without finding a match.
 const PAGES_MAX: usize = 64;
-/// The keys per page. Each becomes a precondition of one transaction, and one more is needed for
-/// the cursor.
+/// How many retained messages are read per page. The transaction that copies a page needs one
+/// precondition per message, and one for the cursor.
 const PAGE_KEYS: u32 = TRANSACTION_PARTS_MAX as u32 - 1;
-/// Retained messages are not copied to a queue with a larger backlog, because they could make it
-/// drop messages.
+/// The backlog above which a session's queue gets no retained messages for now. Adding them could
+/// make the queue drop other messages.
 const BACKLOG_MAX: u64 = 4096;
 const BACKLOG_BYTES_MAX: u64 = 16 << 20;
 /// The most subscriptions of one session that may be waiting for retained messages. Their cursors
@@ -112,8 +112,8 @@ impl Service {
 }
 
 impl Session {
-    /// Refuses a subscription that needs retained messages if `COPIES_MAX` others are still waiting
-    /// for theirs.
+    /// Refuses a subscription that needs retained messages, if `COPIES_MAX` of the session's
+    /// subscriptions are still waiting for retained messages.
     pub(super) async fn check_copy_limit(&self, filter: &str) -> Result<(), CommandError> {
         let cursors = &self.copies.cursors;
         if cursors.len() < COPIES_MAX
@@ -161,7 +161,8 @@ impl Session {
     }
 
     async fn read_page(&self, filter: &str, after: &str) -> Result<Page, CommandError> {
-        // `a/#` also matches `a`.
+        // Strip the trailing `/` from the key prefix, because the filter `a/#` also matches the
+        // topic `a`.
         let literal = filter.split(['+', '#']).next().unwrap_or_default();
         let literal = literal.strip_suffix('/').unwrap_or(literal);
         let literal = &literal[..literal.floor_char_boundary(RETAINED_TOPIC_BYTES_MAX)];
@@ -175,8 +176,9 @@ impl Session {
         Ok(Page { entries, next })
     }
 
-    /// How many of the messages the session's queue may take now. It gets at most half of what the
-    /// byte quota leaves, so that a client that does not read leaves space for the publishers.
+    /// How many of these retained messages the session's queue may take now. The queue gets at most
+    /// half of the remaining byte quota, so that a client that does not read leaves space for
+    /// publishers.
     fn count_that_fits(&self, entries: &[KvEntry]) -> Result<usize, CommandError> {
         let namespace = self.context.namespace();
         let queue = client_queue(&self.client_id);
@@ -202,8 +204,8 @@ impl Session {
     }
 
     /// Publishes a page of retained messages to the session's queue, and advances the cursor. A
-    /// message that was replaced meanwhile is skipped: the binding delivers the newer one, and the
-    /// older must not arrive after it.
+    /// retained message that was replaced meanwhile is skipped. The subscription's binding delivers
+    /// the replacement, and the old message must not arrive after it.
     async fn copy_page(&mut self, page: &mut Page, filter: &str) -> Result<(), CommandError> {
         let mut copies = self.copies.clone();
         match (&page.next, copies.cursors.get_mut(filter)) {
@@ -261,8 +263,8 @@ fn build_retained_copy(entry: &KvEntry, filter: &str, now_ms: u64) -> Option<Byt
         0 => 0,
         at_ms => at_ms.checked_sub(now_ms).filter(|left| *left > 0)?,
     };
-    // Every message that passes through an exchange has this header, so removing it marks a
-    // retained copy in a way that publishers cannot forge.
+    // Mark the message as a retained copy by removing the exchange header. Publishers cannot forge
+    // this mark, because every message that passes through an exchange has the header.
     message.headers.retain(|it| it.name != EXCHANGE_HEADER);
     message.headers.push(header(RETAINED_FOR_HEADER, filter));
     let encoded = message.encode_to_vec().into();

@@ -42,8 +42,8 @@ pub struct Will {
     pub delay_seconds: u32,
 }
 
-/// The subscriptions whose retained messages are still being copied. They are stored apart from the
-/// session's key, because changing that would fail the connection's in-flight transaction.
+/// The subscriptions whose retained messages are still being copied. This has its own KV key,
+/// because a change to the session's key would fail the connection's in-flight transaction.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Copies {
     /// The copy's progress for each topic filter.
@@ -56,8 +56,9 @@ pub(super) struct Cursor {
     /// The KV key of the last retained message that was read.
     #[prost(string, tag = "1")]
     pub(super) after: String,
-    /// Retained messages with a higher KV version are skipped, because the binding has already
-    /// delivered them. 0 means the version of the key that stores this cursor.
+    /// The highest KV version of a retained message to copy. Newer messages are skipped, because
+    /// the subscription's binding has already delivered them. 0 means the version of the KV key
+    /// that stores this cursor.
     #[prost(uint64, tag = "2")]
     pub(super) newest_version: u64,
 }

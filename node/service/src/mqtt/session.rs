@@ -98,8 +98,8 @@ impl Session {
         }
     }
 
-    /// Stores the session. That works at a quota and on a full disk too, so that subscribers can
-    /// reconnect and drain their queues.
+    /// Stores the session. An existing session can be stored even at a quota or on a full disk, so
+    /// that subscribers can reconnect and drain their queues.
     pub(super) async fn save(&mut self) -> Result<(), CommandError> {
         self.version = self.write_keys(vec![self.to_put()]).await?;
         Ok(())

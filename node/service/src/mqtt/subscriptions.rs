@@ -1,7 +1,7 @@
 //! Keeps the queues and bindings of an MQTT session in step with its subscriptions.
 //!
-//! The stored session lists a subscription from before its binding is created until after that is
-//! removed, so the cleanup at the end of the session misses nothing.
+//! A subscription is stored in the session before its binding is created, and stays until the
+//! binding is removed. The cleanup at the end of the session therefore misses no binding.
 
 use futures::future::BoxFuture;
 use prost::Message as _;
@@ -49,8 +49,8 @@ impl Service {
             let filter = permit_filter(context, connection, &text)?;
             let mut session = Session::load(self, context, &connection.client_id).await?;
             session.check_holder(connection.number)?;
-            // Do not recreate a deleted queue: that would hide that the session's other
-            // subscriptions have lost their bindings.
+            // Do not recreate a deleted queue. Its deletion also removed the bindings of the
+            // session's other subscriptions, and a new queue would hide that.
             if session.has_lost_queue(&text).await? {
                 return Err(invalid("holder", "the session's queue was deleted").into());
             }
@@ -159,8 +159,9 @@ fn queue_of(filter: &Filter<'_>, client_id: &str) -> String {
 }
 
 impl Session {
-    /// Builds the exchange binding for a topic filter. Each member of a shared subscription has its
-    /// own labelled binding, so the bindings are the list of members.
+    /// Builds the exchange binding for a topic filter. In a shared subscription, each member has
+    /// its own binding, labelled with its client id. The bindings thus serve as the list of
+    /// members.
     fn build_binding(&self, filter: &Filter<'_>) -> Binding {
         let member = filter.shared_queue.as_ref().map(|_| Label {
             name: "mqtt.client".into(),
@@ -230,18 +231,18 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the session's own queue was deleted while subscriptions still use it. The filter
-    /// `unfinished` is ignored, because its subscribe may have been interrupted before it created
-    /// the queue.
+    /// Whether the session's own queue was deleted while subscriptions still use it. The
+    /// subscription with the filter `unfinished` is ignored: its `SUBSCRIBE` may have been
+    /// interrupted before the queue was created.
     pub(super) async fn has_lost_queue(&self, unfinished: &str) -> Result<bool, CommandError> {
         let mut all = (self.row.subscriptions.iter()).filter(|it| it.filter != unfinished);
         let has_own = all.any(|it| parse(&it.filter).is_ok_and(|it| it.shared_queue.is_none()));
         Ok(has_own && !self.exists(&client_queue(&self.client_id)).await?)
     }
 
-    /// Takes over the stored subscriptions for a new connection. Suspends those that the caller is
-    /// not permitted, and binds the others again if their shared queue is missing or they belonged
-    /// to another user.
+    /// Takes over the stored subscriptions for a new connection. A subscription is suspended if the
+    /// caller lacks permission for it. It is bound again if its shared queue is missing, or if it
+    /// belonged to another user.
     pub(super) async fn adopt_subscriptions(
         &mut self,
         connection: &Connection,
@@ -338,8 +339,8 @@ impl Session {
             .await
     }
 
-    /// A context with the node's full permissions, because cleanup must work even if the user has
-    /// lost a permission.
+    /// A context with the node's full permissions. Cleanup uses it, because cleanup must work even
+    /// if the user has lost a permission.
     fn node_context(&self) -> Result<Context, CommandError> {
         let served = Some(self.context.served()?.clone());
         let namespace = self.context.namespace().into();
@@ -358,7 +359,9 @@ fn queue_declaration(name: String, order: Order) -> DeclareQueue {
     DeclareQueue {
         create: CreateQueue {
             name,
-            // MQTT has no deadline for an acknowledgement, and a bad link is not a message's fault.
+            // Use the longest lease, because MQTT has no deadline for an acknowledgement. Allow the
+            // most consumer deaths, so that a flaky connection does not use up a message's
+            // attempts.
             settings: Settings {
                 order: order.into(),
                 lease_ms: LEASE_MS_MAX,

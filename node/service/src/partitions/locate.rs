@@ -11,8 +11,8 @@ use crate::error::CommandError;
 use crate::shards::ShardId;
 use crate::{Context, Service, or_default};
 
-/// How often a waiting call checks for shards without a leader. It is short enough to respond
-/// within one second, after which clients retry a call.
+/// How often a waiting call checks for shards without a leader. The call must respond within one
+/// second, because clients then retry it.
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Service {
@@ -41,9 +41,9 @@ impl Service {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Waits until a queue's changes have reached all partitions, like [`Self::await_definitions`],
-    /// but gives up early if a partition's shard has no leader. Clients would otherwise abandon the
-    /// call without learning that their change is committed.
+    /// Waits until a queue's changes have reached all partitions, like [`Self::await_definitions`].
+    /// Gives up early if a partition's shard has no leader. Otherwise the client would abandon the
+    /// call without learning that its change is committed.
     pub(crate) async fn await_defined(
         &self,
         context: &Context,

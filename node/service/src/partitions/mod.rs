@@ -25,7 +25,7 @@ use crate::admin::namespaces::Listed;
 use crate::admin::queues::DeliveryRules;
 use crate::shards::{FIRST, ShardId};
 
-/// How long one call keeps adding partitions. It starts no further ones after that.
+/// A call that adds partitions starts no further ones after this long.
 const ADD_TIME_LIMIT: Duration = Duration::from_millis(700);
 /// How many partitions are changed concurrently.
 pub(super) const CONCURRENCY_MAX: usize = 64;
@@ -156,8 +156,8 @@ impl Service {
         self.set_partitions(context, name, command).await
     }
 
-    /// Like [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has
-    /// this many partitions does not take over the namespace's local keys.
+    /// Like [`Service::repartition`] with `remap_keys`, but safe to retry. If the queue already has
+    /// this many partitions, the namespace's partition-local KV keys are not spread over them.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -190,8 +190,8 @@ impl Service {
         let namespace = context.namespace();
         let lookup = |state: &StateReader<'_>| {
             if !command.remaps_keys {
-                // An already partitioned queue needs no checks: without `remaps_keys`, the command
-                // is either refused or keeps the count.
+                // Skip the checks for a queue that is already partitioned. Without `remaps_keys`,
+                // the command cannot change its partition count.
                 if read::partitions(state, namespace, &name)? > 0 {
                     return Ok(None);
                 }
@@ -230,8 +230,8 @@ impl Service {
             .map(drop)
     }
 
-    /// Refuses to give a queue partitions in a shard that is down. Its publishers would stop, and
-    /// the change cannot be undone.
+    /// Refuses to give a queue new partitions in a shard that is down. The queue's publishers would
+    /// stall, and adding partitions cannot be undone.
     async fn check_new_partitions(
         &self,
         context: &Context,
@@ -254,9 +254,9 @@ impl Service {
         Ok(())
     }
 
-    /// Builds the command that partitions a queue, and notes in it whether the namespace has too
-    /// few partitions. The state machine checks that last, because the client reacts by adding
-    /// partitions, which can create shards permanently.
+    /// Completes a command that partitions a queue, by setting `lacks_partitions` if the namespace
+    /// has too few partitions. The state machine reports that error only after all other checks
+    /// pass. The client reacts to it by adding partitions, and that can create permanent shards.
     async fn partition_command(
         &self,
         context: &Context,
@@ -275,10 +275,10 @@ impl Service {
         .into())
     }
 
-    /// The partition count for a new producer; 0 if the queue is not partitioned or the caller may
-    /// not see it. It is also 0 while a change of the queue has not reached every partition:
-    /// relayed messages wait for the change to arrive, but messages published directly to a
-    /// partition would not.
+    /// The partition count to tell a new producer. It is 0 if the queue is not partitioned, if the
+    /// caller may not see it, or while a change to the queue has not reached every partition. In
+    /// the last case, the producer must not publish directly to a partition, because only relayed
+    /// messages wait for the change to arrive.
     pub fn partitions_hint(&self, context: &Context, queue: &str) -> u32 {
         let lookup = |shard: &crate::shards::Shard| {
             let state = shard.state().read();
@@ -312,9 +312,9 @@ impl Service {
         (count > 1).then(|| of_key(key, count))
     }
 
-    /// Adds partitions to a namespace until it has `partitions` or a short deadline passes.
-    /// Partitions from index `shards` on reuse the shards of the earlier ones. Returns the current
-    /// count.
+    /// Adds partitions to a namespace until it has `partitions` or a short deadline passes, and
+    /// returns the current count. Only the first `shards` partitions choose a shard. Later
+    /// partitions reuse those shards.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -358,8 +358,8 @@ impl Service {
             let catalogue = self.0.directory.catalogue();
             let split = catalogue.layout.open_split();
             if split.is_some_and(|split| split.names().any(|moving| moving == name)) {
-                // A split is moving partition 0 away. A new partition could stay behind in shard 0,
-                // where partition 0 would not find it.
+                // Refuse while a split is moving partition 0 away. A new partition could end up in
+                // shard 0, and partition 0 could not find it there.
                 return Err(Refusal::Moved.into());
             }
             let add =

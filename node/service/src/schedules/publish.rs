@@ -25,8 +25,8 @@ use crate::{Context, Service};
 
 /// An occurrence older than this counts as missed.
 const MISSED_AFTER_MS: u64 = 60_000;
-/// The delay before a failed publish is retried. It also caps every sleep, because replicated time
-/// may advance faster than the local timer.
+/// The delay before a failed publish is retried. It is also the longest sleep between checks of a
+/// due time, because replicated time may advance faster than the local timer.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The maximum number of failures whose causes are logged and kept for listings.
@@ -78,9 +78,9 @@ pub(crate) async fn publish_while_leader(service: Service, served: Arc<Served>) 
 }
 
 impl Service {
-    /// Publishes the messages of due schedules in a shard that this node leads, and returns the
-    /// next due time, ignoring schedules that fail. A test cluster uses this to stop at each
-    /// occurrence while it skips time.
+    /// Publishes the messages of due schedules in a shard that this node leads. Returns the next
+    /// due time among the schedules that did not fail. A test cluster that skips time uses this to
+    /// stop at each occurrence.
     ///
     /// # Errors
     /// The state cannot be read.
@@ -287,8 +287,8 @@ async fn publish(
     false
 }
 
-/// The occurrence to publish for. A schedule that skips missed occurrences uses the latest one if
-/// it is recent, and otherwise none.
+/// The time of the occurrence to publish. A schedule that skips missed occurrences publishes its
+/// latest occurrence only if that is recent, and otherwise returns `None`.
 fn due_occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u64> {
     if !row.skip_missed || now_ms - row.next_ms <= MISSED_AFTER_MS {
         return Some(row.next_ms);

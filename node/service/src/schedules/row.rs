@@ -33,8 +33,8 @@ pub(super) struct Row {
     /// version 2.
     #[prost(uint64, tag = "8")]
     pub(super) owner: u64,
-    /// Whether the schedule is paused. `next_ms` is then 0, so that older nodes, which ignore this
-    /// field, do not publish either.
+    /// Whether the schedule is paused. Older nodes ignore this field, so a paused schedule also has
+    /// `next_ms` set to 0 to keep them from publishing.
     #[prost(bool, tag = "9")]
     pub(super) paused: bool,
 }

@@ -16,8 +16,8 @@ use crate::{Context, Service};
 
 /// Bodies are left undecoded once the JSON of a response has this size.
 const JSON_BYTES_MAX: usize = 8 << 20;
-/// The bytes charged against `JSON_BYTES_MAX` for a body that fails to decode, because the attempt
-/// may have taken as long as a large body.
+/// The bytes charged against `JSON_BYTES_MAX` for a body that fails to decode. A failure yields no
+/// JSON, but may take as long as decoding a large body.
 const FAILURE_BYTES: usize = 128 << 10;
 
 impl Service {

@@ -22,8 +22,8 @@ use crate::partitions::relay::probe::{Routes, decode, fail_unless_committed};
 use crate::served::Served;
 use crate::{Context, Service};
 
-/// A message decoded for its body only, so that a malformed other field cannot hide the body from
-/// validation.
+/// A message of which only the body is decoded. A malformed field elsewhere in the message thus
+/// cannot hide the body from validation.
 #[derive(prost::Message)]
 struct Payload {
     #[prost(bytes = "bytes", tag = "5")]
@@ -46,8 +46,8 @@ struct Target {
 }
 
 impl Service {
-    /// Validates a producer's batch against the queue's schema, except for the first `stored`
-    /// messages, which are resends. Returns the schema rule that was applied.
+    /// Validates a producer's batch against the queue's schema, and returns the schema rule that
+    /// was applied. The first `stored` messages are skipped, because they are resends.
     pub(crate) async fn validate_batch(
         &self,
         context: &Context,
@@ -162,8 +162,8 @@ impl Service {
     }
 }
 
-/// Groups a transaction's message bodies by target queue. The messages of joins are numbered after
-/// the published ones.
+/// Groups a transaction's message bodies by target queue. The messages of fan-ins and events are
+/// numbered after the published messages.
 fn find_targets(
     served: &Served,
     namespace: &str,

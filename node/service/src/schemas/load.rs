@@ -79,8 +79,8 @@ impl Service {
         })
     }
 
-    /// Reads a schema on the leader of partition 0. With `of_queue`, it must be a version of that
-    /// queue's subject.
+    /// Reads a schema on the leader of partition 0. If `of_queue` is set, the schema must be a
+    /// version of that queue's schema subject.
     pub(crate) async fn load_schema(
         &self,
         served: Arc<Served>,

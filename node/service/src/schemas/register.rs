@@ -17,8 +17,9 @@ use crate::{Context, Service};
 
 /// Ids and version numbers are signed 32-bit integers in Confluent's clients.
 const NUMBER_MAX: u32 = i32::MAX.cast_unsigned();
-/// After a data loss, schema ids continue from the number of seconds since this Unix time (the
-/// start of 2020). That exceeds the lost ids, unless more than one was assigned per second.
+/// The start of 2020, in Unix seconds. After a data loss, schema ids continue from the number of
+/// seconds since then. That number exceeds the lost ids, unless more than one id was assigned per
+/// second.
 const ID_EPOCH_S: u64 = 1_577_836_800;
 /// The minimum number of schema ids that are skipped after a data loss.
 const IDS_SKIPPED_MIN: u32 = 1000;
@@ -95,7 +96,8 @@ impl Service {
         registry.add(subject, candidate, version).await
     }
 
-    /// Adds a version with given numbers, without checking its compatibility.
+    /// Adds a schema to a subject with the id and version number in `import`, without checking its
+    /// compatibility.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -106,8 +108,8 @@ impl Service {
         source: Source,
         import: Import,
     ) -> Result<Registered> {
-        // Importing needs an administrator: schema ids are shared by the whole namespace, and a
-        // high one uses up all below it.
+        // Importing needs an administrator, because schema ids are shared by the whole namespace.
+        // Importing a high id uses up all ids below it.
         permit_admin(context)?;
         for (field, number) in [("id", import.id), ("version", import.number.unwrap_or(1))] {
             if !(1..=NUMBER_MAX).contains(&number) {
@@ -359,8 +361,8 @@ fn checked_increment(last: u32, what: &'static str) -> Result<u32> {
     }
 }
 
-/// The schema id to continue from after a data loss. It skips the ids that the lost log entries may
-/// have assigned, because messages may still carry them.
+/// The schema id to continue from after a data loss. It skips the ids that the lost Raft entries
+/// may have assigned. Existing messages may still carry those ids, so they must not be reused.
 fn last_id_after_loss(last_id: u32, numbers_from: u64) -> u32 {
     let lost_at_s = read::loss_time_ms(numbers_from).unwrap_or(0) / 1000;
     // A wrong clock must not use up all ids.

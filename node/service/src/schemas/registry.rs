@@ -30,8 +30,8 @@ const PARSED_BYTES_MAX: usize = 32 << 20;
 
 pub(super) type Result<T> = std::result::Result<T, SchemaError>;
 
-/// One request's view of a namespace's schema registry. Reads are at least as recent as when it was
-/// opened, and a write fails if the registry has changed since then.
+/// One request's view of a namespace's schema registry. Reads see every change made before the view
+/// was opened. A write fails if the registry has changed since the view was opened.
 pub(super) struct Registry<'a> {
     service: &'a Service,
     context: &'a Context,
@@ -44,8 +44,8 @@ pub(super) struct Registry<'a> {
     parsed_bytes: usize,
 }
 
-/// A schema's text with those of all its references, ready to parse.
-/// Partitions send these to each other, so the tags are frozen.
+/// A schema's text with the texts of all its references, ready to parse. The protobuf tags must not
+/// change, because partitions send bundles to each other.
 #[derive(prost::Message)]
 pub(crate) struct Bundle {
     /// The name of a [`Format`].
@@ -280,8 +280,8 @@ impl<'a> Registry<'a> {
         Ok(())
     }
 
-    /// Runs a parser or validator on a thread, which holds the namespace's lock until it finishes,
-    /// even if the caller is cancelled.
+    /// Runs a parser or validator on a thread. The thread holds the namespace's registry lock until
+    /// it finishes, even if the caller is cancelled.
     pub(super) async fn run_on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -337,7 +337,8 @@ impl<'a> Registry<'a> {
         };
         match self.service.write_ledger(self.context, write).await {
             Ok(version) => self.state_version = version,
-            // An earlier write, whose caller or leader was lost, has been committed after all.
+            // The registry has changed since it was read, so the client must retry. The cause is an
+            // earlier write that committed after its caller or leader was lost.
             Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) => {
                 return Err(Overload::Schemas.into());
             }
@@ -362,8 +363,8 @@ pub(super) async fn await_turn(
     turn.await.map_err(|_| Overload::Schemas)
 }
 
-/// Checks a permission on a schema subject. It is granted through the queue of the same name,
-/// without the suffix that Kafka's serializers add.
+/// Checks a permission on a schema subject. The permission comes from the queue with the subject's
+/// name, after any `-value` or `-key` suffix is removed.
 pub(super) fn permit(context: &Context, permission: Permission, subject: &str) -> Result<()> {
     let queue = ["-value", "-key"]
         .iter()

@@ -14,8 +14,8 @@ pub(super) struct StateRow {
     pub last_id: u32,
     #[prost(message, required, tag = "2")]
     pub config: ConfigRow,
-    /// The shard's `numbers_from` when the last schema id was assigned. It rises at each data loss,
-    /// so a difference reveals one.
+    /// The shard's `numbers_from` when the last schema id was assigned. That number rises at each
+    /// data loss, so a higher current value means that data was lost since.
     #[prost(uint64, tag = "3")]
     pub numbers_from: u64,
     #[prost(uint32, tag = "4")]
@@ -55,8 +55,8 @@ pub(super) struct VersionRow {
     pub fingerprint: String,
 }
 
-/// A stored schema without its text, which is split over other keys because it can exceed the size
-/// of a KV value.
+/// A stored schema without its text. The text can exceed the size of a KV value, so it is split
+/// over other keys.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct SchemaRow {
     #[prost(string, tag = "1")]
@@ -82,8 +82,8 @@ pub(super) struct ReferenceRow {
     pub id: u32,
 }
 
-/// An index row that points to a version, either from the schema that it uses or from a version
-/// that it references.
+/// An index row that points to a schema version. Such rows list the versions that use a schema, and
+/// the versions that reference another version.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct LinkRow {
     #[prost(string, tag = "1")]

@@ -70,8 +70,9 @@ impl Service {
         let Some(new) = self.validator(served, namespace, &rule, id).await? else {
             return Err(invalid("schema_id", format!("no schema has the id {id}")));
         };
-        // Bodies must match the first message type in a Protobuf file. A compatible new version can
-        // put another type first, so refuse that here.
+        // Refuse a schema whose first Protobuf message type differs from the old schema's. Bodies
+        // must match the first type in the file, and even a compatible new version can put another
+        // type first.
         if let Some(before) = before.filter(|it| it.rule != PREFIX_RULE)
             && let Some(new) = new.message_name()
             && let Some(old) = self

@@ -14,8 +14,9 @@ use super::registry::await_turn;
 use crate::error::CommandError;
 use crate::{Context, Service};
 
-/// Up to this many bodies with this total size are validated inline instead of on a thread. The
-/// validator's work limits bound that to a few milliseconds.
+/// A request's bodies are validated inline, instead of on a thread, up to this count and
+/// `INLINE_BYTES_MAX` in total. The validator's work limits keep inline validation to a few
+/// milliseconds.
 const INLINE_BODIES_MAX: usize = 4;
 const INLINE_BYTES_MAX: usize = 4096;
 
@@ -65,8 +66,9 @@ impl<'a> Validation<'a> {
         };
         Err(Refusal::SchemaViolation {
             queue: rule.queue.clone(),
-            // Omit the index for a single message. A producer resends a refused batch one message
-            // at a time, so index 0 would mislead its caller.
+            // Omit the index if the request has only one message. A producer resends a refused
+            // batch one message at a time, so the index would always be 0 and mislead the
+            // application.
             index: (self.count > 1).then_some(index),
             pointer: violation.field.into(),
             problem: violation.problem.into(),

@@ -12,9 +12,9 @@ pub struct GatewayConnection {
     pub protocol: &'static str,
     /// MQTT's client id, or the name that another client gave itself.
     pub name: String,
-    /// Empty if the cluster has no users.
+    /// The user's name; empty if the cluster has no users.
     pub user: String,
-    /// When this leader learned of it, in Unix milliseconds.
+    /// When this leader learned of the connection, in Unix milliseconds.
     pub since_ms: u64,
 }
 

@@ -88,8 +88,8 @@ impl KeyUse {
     }
 }
 
-/// Whether the transaction uses a key other than a reply or idempotency key, or messages other than
-/// its leases.
+/// Whether the transaction depends on data in its own partition: messages other than its leases, or
+/// KV keys other than reply and idempotency keys.
 fn depends_on_partition(transaction: &Transact) -> bool {
     let is_own = |key: &str| !key.starts_with(REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX);
     let mut conditions = transaction
@@ -106,8 +106,8 @@ fn depends_on_partition(transaction: &Transact) -> bool {
         })
 }
 
-/// Whether the consumer may have sent transactions to an earlier leader, so that this node has not
-/// seen them.
+/// Whether the consumer may have sent transactions to an earlier leader. This node would not have
+/// seen those transactions.
 fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
     consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
 }

@@ -17,14 +17,14 @@ const WRITERS_MAX: usize = 2;
 /// from sharing.
 pub(crate) const GATHERED_BYTES_MAX: usize = 16 * 1024;
 const COMMAND_BYTES_MAX: usize = 512 * 1024;
-/// The maximum number of waiting messages across all lanes. Callers can disconnect and leave their
-/// messages behind, so the connection limit does not bound their number.
+/// The maximum number of single publishes that wait to be batched, over all queues. The connection
+/// limit does not bound them, because a caller can disconnect and leave its message behind.
 const WAITING_MAX: usize = 8192;
 
 pub(crate) type Stored = Result<PositionRun, CommandError>;
 pub(crate) type Waiting = (Bytes, oneshot::Sender<Stored>);
-/// Identifies a lane, whose messages can share a command: they have the same namespace, queue, user
-/// and user revision.
+/// Identifies a group of publishes that can share a command: namespace, queue, user id and user
+/// revision.
 pub(crate) type LaneKey = (String, String, u64, u64);
 
 #[derive(Default)]

@@ -37,8 +37,8 @@ pub(crate) struct Served {
     pub(crate) schedules: SchedulerState,
     pub(crate) rates: Mutex<rate_history::History>,
     pub(crate) lanes: lanes::Lanes,
-    /// Postponed transactions are proposed again one at a time per namespace, so that each is
-    /// proposed only about twice.
+    /// Makes postponed transactions retry one at a time per namespace. That way, each is proposed
+    /// only about twice.
     pub(crate) turns: turns::Turns,
     pub(crate) schema_turns: turns::Turns,
     pub(crate) validators: validators::Validators,
@@ -97,8 +97,8 @@ impl Served {
         }
     }
 
-    /// Admits a write of `bytes`. If a split is copying the namespace and has fallen behind, first
-    /// waits for it, at most for `patience`.
+    /// Admits a write of `bytes`. If a shard split is copying the namespace and has fallen behind,
+    /// first waits up to `patience` for the copy to catch up.
     pub(crate) async fn admit(
         &self,
         owner: &str,

@@ -1,5 +1,5 @@
-//! Tracks the consumer streams of clients that do not know partitions. After their queue is
-//! partitioned, they could neither read the new partitions nor reconnect.
+//! Tracks the consumer streams of clients that do not support partitions. If their queue were
+//! partitioned, such clients could neither read the new partitions nor reconnect.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -24,14 +24,15 @@ const MEMORY: Duration = Duration::from_secs(30);
 pub(crate) struct OrderHazards {
     /// Uses by Kafka clients, which choose partitions and offsets themselves.
     pub(crate) kafka: LastUse,
-    /// Publishes relayed from another partition. One could arrive after the partitioning, and be
-    /// overtaken by that partition's later messages.
+    /// Publishes that were relayed from another partition. Such a publish could arrive after the
+    /// queue is partitioned, and be overtaken by later messages from the same source partition.
     pub(crate) passed_on: LastUse,
-    /// Handlers that publish to their own queue. If a held-back partition is full, the handlers of
-    /// the older messages could wait for it forever.
+    /// Uses by handlers that publish to their own queue. New partitions are held back until the
+    /// older messages are done. If one fills up meanwhile, the handlers of those older messages
+    /// could wait forever.
     feeds_itself: LastUse,
-    /// The last leader change or split import. Earlier uses may have gone to another node, so this
-    /// one has not seen them.
+    /// The last leader change or split import. This node may not have seen the queue uses from
+    /// before then, because they went to another node.
     handover: Mutex<Option<Handover>>,
 }
 

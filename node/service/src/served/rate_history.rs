@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_machine::read::Stat;
 
-/// The maximum number of subscriptions in one interval of the rate history. The busiest are kept
-/// first, then those with the largest backlogs.
+/// The maximum number of subscriptions in one interval of the rate history. The busiest
+/// subscriptions are kept first, then those with the largest backlogs.
 const SUBSCRIPTIONS_PER_STEP: usize = 200;
 /// Current rates are a moving average with this time constant.
 const SMOOTHING_MS: f64 = 4000.0;

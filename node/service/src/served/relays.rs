@@ -16,7 +16,8 @@ use crate::shards::ShardId;
 const AWAITED_MAX: usize = 4096;
 const PROBED_MAX: usize = 1024;
 
-/// A leader's cache of partition 0's answers about queues that its own partitions lack.
+/// A leader's cache of partition 0's answers to probes about queues that this shard's partitions
+/// lack.
 #[derive(Default)]
 pub(crate) struct Probed {
     /// When a probe last succeeded, by namespace, queue and the message fields that decide
@@ -24,8 +25,8 @@ pub(crate) struct Probed {
     pub(crate) passed: BTreeMap<(String, String, Bytes), Instant>,
     /// The last known schema rule, by namespace and queue.
     pub(crate) rules: BTreeMap<(String, String), Option<QueueRule>>,
-    /// Counts the schema rules that partition 0 has pushed. A rule pushed during a probe overrides
-    /// the probe's answer.
+    /// Counts the schema rules that partition 0 has pushed. If the count changes during a probe,
+    /// the pushed rule overrides the probe's answer.
     pub(crate) reports: u64,
 }
 
@@ -51,8 +52,8 @@ pub(crate) struct Relays {
     pub(crate) at_quota: Mutex<BTreeSet<Bytes>>,
     /// Limits the relays in flight to each shard, so that a stalled shard delays no other shard.
     pub(crate) turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
-    /// For each outbox, the number below which partition 0 has accepted all parcels and is passing
-    /// them on.
+    /// For each outbox to another partition: partition 0 has accepted all batches below this
+    /// sequence number, and is passing them on.
     pub(crate) taken: Mutex<BTreeMap<Bytes, u64>>,
     pub(crate) overtaking: Mutex<BTreeMap<Bytes, Overtaking>>,
     /// For each target shard: the peer address of the node that forwards its relays, and when that
@@ -69,17 +70,19 @@ pub(crate) struct Relays {
     pub(crate) gate: RwLock<()>,
 }
 
-/// The progress of relaying an outbox's parcels out of order, past those that the target refuses.
+/// The progress of relaying an outbox's batches out of order, ahead of the batches that the target
+/// partition refuses.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Overtaking {
-    /// The last parcel that was trimmed out of order.
+    /// The sequence number of the last batch that was relayed out of order and removed from the
+    /// outbox.
     pub(crate) trimmed: u64,
-    /// When the outbox may be searched again.
+    /// When the outbox may next be scanned for batches that can skip ahead.
     pub(crate) due: Option<Instant>,
 }
 
-/// For each relayed join step, by parcel number: when it first caused a transaction to be
-/// postponed.
+/// When each relayed change to a fan-in or event first caused a transaction to be postponed. Keyed
+/// by the change's relay sequence number.
 #[derive(Default)]
 pub(crate) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
 

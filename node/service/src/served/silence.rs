@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use crate::shards::ShardId;
 
-/// How long probes skip a shard that is down, so that its outage does not slow every join step.
+/// How long probes skip a shard that is down. Otherwise its outage would slow every change to a
+/// fan-in or event.
 const SKIPPED_FOR: Duration = Duration::from_secs(2);
 /// After this long, a silent shard counts as down even if a majority of its nodes is up.
 const TRANSIENT_MAX: Duration = Duration::from_secs(10);

@@ -18,14 +18,14 @@ use super::intercept::{Intercepted, Interceptor};
 use super::proposal::{Answer, LeaderTime, Pending, Permit, Proposer, Urgency};
 use super::{ShardId, Traffic};
 
-/// How long a request waits while no leader is known. An election is usually shorter, and a client
-/// that had to retry instead would find the new leader later.
+/// How long a request waits while no leader is known. An election usually takes less time, so
+/// waiting here is faster than a retry by the client.
 const ELECTION_WAIT: Duration = Duration::from_millis(250);
 /// The timeout for a read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Smaller transactions skip the precheck, because applying them costs less than checking them
-/// twice.
+/// Transactions below this size are not checked against the state before they are proposed.
+/// Applying such a transaction costs less than checking it twice.
 const PRECHECK_BYTES_MIN: usize = 4096;
 
 /// Whether a command is worth checking against the state before it is proposed.
@@ -60,7 +60,8 @@ impl Shard {
         self.replica.log().bytes() + self.state().quota().used_bytes
     }
 
-    /// The traffic of all its namespaces, if this node has led it for long enough to know.
+    /// The traffic of all the shard's namespaces. Returns `None` unless this node has led the shard
+    /// for long enough to measure it.
     pub(crate) fn total_traffic(&self) -> Option<u64> {
         self.leads().then(|| self.traffic.total(self.term()))?
     }
@@ -160,8 +161,8 @@ impl Shard {
         }
     }
 
-    /// Returns a queue's partition count once it has one. Never returns if `namespace` names a
-    /// partition.
+    /// Waits until a queue is partitioned, and returns its partition count. Never returns if
+    /// `namespace` names a partition.
     pub(crate) async fn await_partitions(&self, namespace: &str, queue: &str) -> u32 {
         let mut moves = self.hub.moves();
         loop {
@@ -215,8 +216,9 @@ impl Shard {
         }
     }
 
-    /// Submits a command on the leader, which fixes its order among the commands. `permit` accounts
-    /// for its memory, and the command counts as traffic of `namespace`.
+    /// Submits a command on the leader. Once this returns, the command's order relative to other
+    /// commands is fixed. `permit` accounts for its memory, and the command counts as traffic of
+    /// `namespace`.
     pub async fn take(
         &self,
         namespace: &str,

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 /// How far writes may get ahead of a split's copying, in bytes of traffic.
 const BURST: i64 = 8 << 20;
 
-/// Limits writes to the namespaces that a split is moving to a fraction of the rate at which it
-/// copies them.
+/// Throttles writes to the namespaces that a split is moving, so that they stay below a fraction of
+/// the split's copy rate.
 #[derive(Default)]
 pub struct Throttle {
     allowance: Mutex<Option<Allowance>>,
@@ -30,8 +30,8 @@ pub(crate) struct Throttled<'a>(&'a Throttle);
 impl Throttle {
     /// The longest delay of one command, so that a stalled split does not stop the writers.
     pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
-    /// The longest delay of a command that settles leases. It is short, so that they do not expire
-    /// meanwhile.
+    /// The longest delay of a command that settles leases. It is short, so that the leases do not
+    /// expire during the delay.
     pub(crate) const LEASE_WAIT_MAX: Duration = Duration::from_millis(50);
 
     pub(crate) fn begin(&self, names: BTreeSet<String>) -> Throttled<'_> {

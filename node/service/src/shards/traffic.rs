@@ -24,7 +24,8 @@ pub struct Traffic {
 struct Term {
     number: u64,
     begun: Instant,
-    /// By namespace: the decayed sum of its commands, and when that was computed.
+    /// For each namespace: the exponentially decayed sum of its commands' costs, and when that sum
+    /// was computed.
     sums: BTreeMap<String, (f64, Instant)>,
 }
 

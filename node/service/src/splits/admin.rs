@@ -42,8 +42,8 @@ impl LegacyClients {
 }
 
 impl Service {
-    /// Starts moving namespaces or partitions of one shard to a new shard, and returns its id. The
-    /// planner chooses its nodes if `nodes` is empty.
+    /// Starts moving namespaces or partitions of one shard to a new shard, and returns the new
+    /// shard's id. If `nodes` is empty, the planner chooses the new shard's nodes.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -131,8 +131,8 @@ impl Service {
     }
 }
 
-/// Returns a namespace's placement and size. The size is known only for a namespace in shard 0,
-/// whose placement lists no shards.
+/// Returns a namespace's placement and size. For a namespace in shard 0, the placement lists no
+/// shards. For any other namespace, the size is unknown and given as 0.
 fn placement(state: &StateReader<'_>, name: &str) -> Result<(Placement, u64), ReadError> {
     if let Some(placement) = read::placement(state, name)? {
         return Ok((placement, 0));
@@ -147,9 +147,9 @@ fn placement(state: &StateReader<'_>, name: &str) -> Result<(Placement, u64), Re
     Ok((placement, info.bytes))
 }
 
-/// Finds a namespace whose partition 0 would move while another of its partitions stays in shard 0,
-/// and returns both names. A data shard's catalogue omits the namespaces in shard 0, so partition 0
-/// could not find that partition.
+/// Finds a partition that a split would leave in shard 0 while its namespace's partition 0 moves
+/// away. Returns the names of both. Partition 0 could no longer find such a partition, because a
+/// data shard's catalogue omits the namespaces in shard 0.
 fn find_stranded_partition(
     state: &StateReader<'_>,
     names: &BTreeSet<String>,

@@ -24,14 +24,16 @@ const TOO_BUSY: &str = "the namespaces change faster than they can be copied";
 
 /// The memory limit for tracking the keys of rows that change during the copy.
 const CHANGED_BYTES_MAX: usize = 64 << 20;
-/// How long the source shard may pause its proposals for the final handover. It doubles after each
-/// attempt that times out, because a slow link may need longer.
+/// How long the source shard may pause its proposals for a split's final handover. The limit
+/// doubles after each attempt that times out, because a slow link may need longer.
 const HOLD_FIRST: Duration = Duration::from_millis(500);
 const HOLD_LAST: Duration = Duration::from_secs(2);
-/// If the backlog of changed rows does not shrink for this multiple of the pause limit, the final
-/// handover is tried anyway. Attempts that time out are at least that far apart.
+/// How long a split tries to shrink its backlog of changed rows, as a multiple of the handover's
+/// pause limit. After that long without progress, it attempts the final handover anyway. This is
+/// also the minimum time between attempts that time out.
 const HOLDS_PER_ROUND: u32 = 4;
-/// Each copied batch lets writers add half its size in traffic, and at least this many bytes.
+/// The minimum write allowance, in bytes, that a split grants to throttled writers for each copied
+/// batch. Above this minimum, a batch grants half its size.
 const ALLOWANCE_MIN: usize = 64 << 10;
 /// The split fails if the target stores nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,8 +62,8 @@ impl Service {
         }
     }
 
-    /// Completes or aborts the split in this shard's copy of the catalogue, if this shard is its
-    /// source and has not ended it yet.
+    /// Completes or aborts the split that this shard's copy of the catalogue describes. Does
+    /// nothing unless this shard is the split's source, and has not ended the split yet.
     async fn run_split(&self, shard: &Shard) -> Option<()> {
         let find = |state: &quorate_storage::state::StateReader<'_>| {
             let split = read::layout(state).ok()?.split?;
@@ -93,8 +95,8 @@ impl Service {
             outcome,
             digest: Bytes::new(),
         };
-        // The abort is refused if an earlier handover, whose outcome was unknown, has been applied
-        // after all.
+        // The abort may be refused. That happens if an earlier handover with an unknown outcome was
+        // applied after all.
         shard
             .proposer
             .propose(Op::EndSplit(abort))
@@ -157,8 +159,8 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Copies rows at least until `earliest`, and then until none are left or the backlog has not
-    /// shrunk for `round`.
+    /// Copies rows to the new shard at least until `earliest`. After that, returns once no rows are
+    /// left, or the backlog has not shrunk for the duration `round`.
     async fn catch_up(&mut self, earliest: Instant, round: Duration) -> Result<(), String> {
         let mut fewest = usize::MAX;
         let mut progressed_at = Instant::now();
@@ -195,7 +197,8 @@ impl<'a> Transfer<'a> {
             while self.copier.rows_left() != Some(0) {
                 self.send_next().await?;
             }
-            // Simulate a write that slips in before the release, as a former leader's entry can.
+            // Simulate a write that is applied just before the namespaces are released. In
+            // production, a former leader's entry can do that.
             if buggify("node/send/end_hold_early") {
                 hold.take();
                 sleep(RETRY_PAUSE).await;

@@ -17,8 +17,8 @@ use crate::shards::ShardId;
 const RECOVERY_WAIT: Duration = Duration::from_secs(3);
 
 impl Directory {
-    /// Starts moving a replica, and pins the shard. If `from` is the target of a move under way,
-    /// that move is redirected.
+    /// Starts moving a replica, and pins the shard's replicas. If a replica is already moving to
+    /// `from`, that move is redirected to `to`.
     pub async fn move_shard(
         &self,
         id: ShardId,
@@ -70,8 +70,8 @@ impl Directory {
         self.edit_layout(change).await
     }
 
-    /// Keeps a shard's leadership on a node. With an empty name, returns both its leadership and
-    /// its replicas to the planner.
+    /// Pins a shard's leadership to the named node. An empty name unpins both the leadership and
+    /// the replicas, so that the planner may move them again.
     pub async fn pin_leader(&self, id: ShardId, name: &str) -> Result<(), CatalogueError> {
         let change = |layout: &mut Layout| {
             if !name.is_empty() {
@@ -140,8 +140,8 @@ impl Directory {
                     "cannot leave: it is the last voting member",
                 ));
             }
-            // Check the node's report too: the layout names only one source of a move, but a repair
-            // during the move can replace more voters.
+            // Check the node's own report as well as the layout. The layout names only one source
+            // node per move, but a repair during the move can replace more voters.
             let view = View::from_reports(self, layout, None);
             let may_need = |entry: &&ShardEntry| {
                 entry.uses(name)
@@ -238,8 +238,8 @@ impl Directory {
         self.edit_layout(change).await
     }
 
-    /// Whether the named node still has a replica of the shard's lost Raft group, and does not lead
-    /// it. Such a replica would keep waiting for the lost members.
+    /// Whether the named node still has a replica in the shard's lost Raft group, without leading
+    /// that group. Such a replica would wait forever for the lost members.
     async fn has_unrecovered_replica(&self, name: &str, id: ShardId) -> bool {
         let group = self
             .catalogue()

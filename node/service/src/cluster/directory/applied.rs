@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{CatalogueError, Directory, LastReport};
 use crate::shards::{Shard, ShardId};
 
-/// How long to wait for a catalogue change to reach the nodes that are up. It is below the one
-/// second after which clients retry a call.
+/// How long to wait for a catalogue change to reach the nodes that are up. It must stay below one
+/// second, because clients then retry the call.
 const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long to wait for all shards to confirm that a user's access is revoked. It counts from the
-/// first call that had to wait, so that a retried call gets a result.
+/// How long to wait for all shards to confirm that a user's access is revoked. Retries of the call
+/// do not restart this timeout, so a retried call eventually gets a result.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -31,8 +31,8 @@ impl Directory {
         drop(timeout(SPREAD_TIMEOUT, reports.wait_for(has_spread)).await);
     }
 
-    /// Records the active version in the layout, and waits briefly for the data shards to raise
-    /// their versions to match. A shard that is down does so later.
+    /// Records the active format version in the layout, and waits briefly for the data shards to
+    /// raise their versions to match. A shard that is down raises its version later.
     pub async fn spread_version(&self, first: &Shard) {
         let mut reports = self.reports();
         if self.edit_layout(|_| Ok(())).await.is_ok() {
@@ -47,8 +47,9 @@ impl Directory {
         }
     }
 
-    /// Waits until every data shard has committed the catalogue of `first` (shard 0), which makes a
-    /// revocation effective everywhere. Fails with the lagging shards after a timeout.
+    /// Waits until every data shard has committed the catalogue of `first` (shard 0). Only then is
+    /// a revocation of access effective everywhere. After a timeout, the error lists the lagging
+    /// shards.
     pub async fn await_revoked(&self, first: &Shard) -> Result<(), CatalogueError> {
         let catalogue = self.catalogue_with(first);
         if catalogue.revision == 0 || planted(Bug::RevokeReturnsEarly) {
@@ -80,8 +81,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether an earlier revocation may still be waiting for a shard. A new leader does not know
-    /// of earlier revocations, so any lagging shard counts.
+    /// Whether an earlier revocation of access may not have reached every shard yet. Any shard with
+    /// an old catalogue counts, because a new leader does not know which changes were revocations.
     pub fn is_revoking(&self) -> bool {
         !self.lagging_shards().is_empty()
     }

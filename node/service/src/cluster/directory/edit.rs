@@ -15,8 +15,8 @@ use super::sync::copy_into;
 use super::{CatalogueError, Directory};
 use crate::shards::{FIRST, Shard};
 
-/// How many shard ids to skip after a data loss in shard 0, because its lost history may have used
-/// them.
+/// How many shard ids to skip after a data loss in shard 0. The lost Raft entries may have assigned
+/// those ids.
 const SHARD_IDS_LOST_MAX: u32 = 1000;
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -49,8 +49,9 @@ impl Directory {
         Ok(result)
     }
 
-    /// Fetches the catalogue from every known node and keeps the newest. Reports are not enough:
-    /// members that a recovery left out send none until they have rejoined.
+    /// Fetches the catalogue from every known node, and keeps the newest. The nodes' reports are
+    /// not enough, because a member that a forced recovery left out does not report until it has
+    /// rejoined.
     pub(in crate::cluster) async fn collect_catalogues(&self) {
         let catalogue = self.catalogue();
         let ask = |node: &NodeEntry| {
@@ -229,7 +230,8 @@ pub fn peer_of(node: &NodeEntry) -> Peer {
     }
 }
 
-/// Proposes an internal command. A rejection means that the state changed concurrently.
+/// Proposes an internal command. If the state machine refuses it, the state has changed
+/// concurrently, and the error is `Busy`.
 pub(super) async fn propose(shard: &Shard, op: Op) -> Result<Reply, CatalogueError> {
     let answer = shard
         .proposer

@@ -20,7 +20,8 @@ use crate::shards::{FIRST, Shard, ShardId};
 /// this.
 const CACHE_TTL: Duration = Duration::from_millis(400);
 
-/// The last lookup of each shard. Concurrent callers share one lookup through the inner lock.
+/// Caches the last leader lookup of each shard. Concurrent callers share one lookup through the
+/// inner lock.
 #[derive(Default)]
 pub(super) struct Cache(Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Lookup>>>>);
 
@@ -37,7 +38,8 @@ pub struct Host {
     pub peer_addr: String,
     /// `host:port` for clients.
     pub client_addr: String,
-    /// Whether it leads the shard. False if the lookup found no leader and fell back to this node.
+    /// Whether the host leads the shard. False if the lookup found no leader, and returned another
+    /// node with a replica instead.
     pub leads: bool,
 }
 
@@ -50,7 +52,8 @@ impl Directory {
         };
         shard.await_leader().await.err()?;
         match self.followed_leader(&shard) {
-            // A replica that was moved away no longer hears from the leader.
+            // A replica that was moved off this node no longer hears from the leader, so ask the
+            // shard's other nodes.
             None if id != FIRST && !self.is_wanted(id) => self.ask_hosts(id).await,
             None if is_joining(&shard) => self.ask_hosts(id).await.filter(|host| host.leads),
             leader => leader,
@@ -250,7 +253,7 @@ impl Directory {
             .await
     }
 
-    /// The leader that a local replica follows.
+    /// The node that the local replica follows as its leader, if there is one.
     fn followed_leader(&self, shard: &Shard) -> Option<Host> {
         let quorate_raft::Member { id, peer } = shard.other_leader()?;
         let id = if shard.id() == FIRST {
@@ -268,8 +271,8 @@ impl Directory {
     }
 }
 
-/// Whether this is a data shard's replica that does not vote yet. It may not know the leader's
-/// address, which arrives only with the log or the snapshot.
+/// Whether this is a data shard's replica that does not vote yet. Such a replica may not know the
+/// leader's address until it receives the log or a snapshot.
 fn is_joining(shard: &Shard) -> bool {
     shard.id() != FIRST && !shard.replica.membership().is_voter(shard.replica.node_id())
 }

@@ -76,7 +76,8 @@ pub struct Directory(Arc<Inner>);
 struct Inner {
     setup: Setup,
     links: Links,
-    /// Separate connections for relays between partitions, so that relays do not delay reports.
+    /// Connections for relays between partitions. They are separate from `links`, so that relays do
+    /// not delay the node's reports to shard 0.
     relay_links: Links,
     gateway_links: Links,
     /// The node's identity in shard 0, which is its identity in the cluster.
@@ -93,8 +94,8 @@ struct Inner {
     report_changed: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
     reports: watch::Sender<BTreeMap<String, LastReport>>,
-    /// The free disk space, shard sizes and traffic from the last response of shard 0's leader.
-    /// While this node is that leader, it uses only the traffic.
+    /// The free disk space, shard sizes and traffic that shard 0's leader last sent to this node.
+    /// While this node leads shard 0 itself, only the traffic is used.
     sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
     /// Held while the layout is changed.
@@ -235,8 +236,8 @@ impl Directory {
         confirmed.unwrap_or(self.0.started).elapsed()
     }
 
-    /// Whether data shards have to refuse requests, because the catalogue is too old and may lack
-    /// revocations.
+    /// Whether this node's catalogue is so old that it may lack revocations of access. Data shards
+    /// then have to refuse requests.
     pub fn is_outdated(&self) -> bool {
         self.settings()
             .catalogue_max_age
@@ -277,7 +278,8 @@ impl Directory {
         drop(self.0.confirmed.subscribe().wait_for(Option::is_some).await);
     }
 
-    /// Whether a replica holds another cluster's data, which a reused data directory can contain.
+    /// Whether a replica holds another cluster's data. That can happen when a data directory is
+    /// reused.
     pub fn is_foreign(&self, shard: &Shard) -> bool {
         !is_listed(&self.catalogue(), shard)
             && read::layout(&shard.state().read()).is_ok_and(|layout| {
@@ -285,8 +287,9 @@ impl Directory {
             })
     }
 
-    /// Identifies a data shard's last recorded forced recovery by its `numbers_from`, the lowest
-    /// position or token issued after it. 0 means no recovery.
+    /// Identifies a data shard's last recorded forced recovery. Returns that recovery's
+    /// `numbers_from`: the lowest position or lease token issued after it. 0 means that there was
+    /// no recovery.
     pub fn last_recovery(&self, id: ShardId) -> u64 {
         self.catalogue()
             .layout
@@ -294,8 +297,8 @@ impl Directory {
             .map_or(0, |entry| entry.numbers_from)
     }
 
-    /// Whether a replica's state lacks its shard's last recorded recovery. Writes confirmed by such
-    /// a replica's group would be lost when the recovered replica returns.
+    /// Whether a replica's state lacks its shard's last recorded forced recovery. Such a replica
+    /// must not confirm writes, because they would be lost when the recovered replica returns.
     pub fn lacks_recovery(&self, replica: &quorate_raft::Replica) -> bool {
         let recorded = self.last_recovery(replica.me().shard);
         recorded > 0 && read::numbers_from(&replica.state().read()).is_ok_and(|own| own < recorded)
@@ -328,8 +331,8 @@ impl Directory {
         self.catalogue()
     }
 
-    /// Adopts a replica's catalogue if it is newer. Read errors are ignored here, because they stop
-    /// the replica anyway.
+    /// Adopts a replica's catalogue if it is newer. Read errors are ignored here, because a storage
+    /// failure stops the replica anyway.
     fn adopt_from(&self, shard: &Shard) {
         let revision = self.catalogue().revision;
         let state = shard.state().read();

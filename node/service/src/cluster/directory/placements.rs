@@ -23,7 +23,8 @@ use crate::shards::{Shard, ShardId};
 
 /// How long a request waits for a new shard.
 const FORM_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a request waits for the nodes' first reports, which carry their zones.
+/// How long a request waits for the nodes' first reports. Placing a shard needs the zones in those
+/// reports.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Directory {
@@ -56,7 +57,8 @@ impl Directory {
         timeout(FORM_TIMEOUT, chosen).await.map_err(late)?
     }
 
-    /// Starts the catalogue if necessary, and waits briefly until every node has reported.
+    /// Stores the first catalogue if there is none yet, and waits briefly until every node has
+    /// reported.
     pub(super) async fn await_first_reports(&self) -> Result<(), CatalogueError> {
         let nodes = self.edit_layout(|layout| Ok(layout.nodes.clone())).await?;
         let mut reports = self.reports();
@@ -139,7 +141,7 @@ impl Directory {
         found.ok()?.0
     }
 
-    /// For a namespace that is being deleted, records in shard 0 whether its data shard deleted or
+    /// Records in shard 0 the outcome of deleting a namespace: whether its data shard deleted it or
     /// kept it. Does nothing until the data shard has attempted the deletion.
     pub async fn close_placement(&self, first: &Shard, placement: &Placement) -> Option<()> {
         let Placement {
@@ -217,8 +219,9 @@ impl Directory {
     }
 }
 
-/// Whether every node has reported, and enough of them recently to hold all replicas of a shard.
-/// Recency matters because a re-elected leader still has the reports from its earlier term.
+/// Whether there are enough node reports to place a new shard. Every node must have reported, and
+/// enough of them recently to hold all replicas. Old reports are not enough, because a re-elected
+/// leader still has those from its earlier term.
 fn has_reports_to_place(
     nodes: &[NodeEntry],
     reports: &BTreeMap<String, LastReport>,

@@ -129,8 +129,8 @@ impl Directory {
         }
     }
 
-    /// Marks this data node's directory, so that the node rejoins with its replicas. This is needed
-    /// after shard 0 was recovered from a member that did not know the node.
+    /// Marks this data node's directory as left out, so that the node rejoins and keeps its
+    /// replicas. Call it after shard 0 was recovered from a member that did not know this node.
     fn mark_left_out(&self, root: &Path, leader_addr: String) {
         let seeds = [vec![leader_addr], self.seeds(FIRST)].concat();
         let mark = |ids: Vec<u32>| {
@@ -154,15 +154,15 @@ impl Directory {
         }
     }
 
-    /// A data shard's last measured traffic. It is kept across leader changes, so that a move never
-    /// makes the shard look idle.
+    /// A data shard's last measured traffic. The value is kept across leader changes, so that
+    /// moving a shard never makes it look idle.
     pub(in crate::cluster) fn last_traffic(&self, id: u32) -> u64 {
         let sizes = self.0.sizes.lock();
         sizes.shard_traffic.get(&id).copied().unwrap_or(0)
     }
 
-    /// Records each shard's traffic while a node is overloaded. Report responses copy it to the
-    /// other nodes, so it survives a change of shard 0's leader.
+    /// Records each shard's traffic while a node is overloaded. The responses to node reports copy
+    /// these figures to the other nodes, so they survive a change of shard 0's leader.
     pub(in crate::cluster) fn remember_overload(&self, traffic: BTreeMap<u32, u64>) {
         self.0.sizes.lock().overload_traffic = traffic;
     }
@@ -180,8 +180,8 @@ impl Directory {
             ..Default::default()
         };
         if self.is_data_node() {
-            // Redirect to shard 0 even from a data node, because the sender's seed addresses may
-            // all belong to data nodes by now.
+            // Even a data node redirects the sender to shard 0. The sender may know no member of
+            // shard 0, if all its seed addresses now belong to data nodes.
             let host = self.find_host(FIRST).await;
             return ReportResponse {
                 leader_addr: host.map(|it| it.peer_addr).unwrap_or_default(),
@@ -267,7 +267,8 @@ impl Directory {
     /// did so recently.
     pub async fn await_current(&self) {
         let limit = REPORT_INTERVAL * 3 / 2;
-        // Do not wait during a long outage of shard 0: that would only delay every rejection.
+        // Do not wait if shard 0 has been unreachable for long. Waiting would only delay every
+        // rejection.
         if !self.is_confirmed_within(limit) && self.age() < 2 * UP_TIMEOUT {
             let _ = timeout(limit, self.0.confirmed.subscribe().changed()).await;
         }
@@ -383,8 +384,8 @@ impl Directory {
 
 pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
     let mut leadership = shard.leadership.borrow().clone();
-    // A leader without a majority is reported as a follower. It could not commit a move, so the
-    // planner must not start one.
+    // Report a leader without a majority as a follower. Such a leader could not commit a replica
+    // move, so the planner must not start one.
     leadership.mine &= shard.replica.is_in_touch();
     let revision = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
     let numbers_from = read::numbers_from(&shard.state().read()).unwrap_or(0);

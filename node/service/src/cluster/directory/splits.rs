@@ -14,14 +14,14 @@ use crate::cluster::planner::{LACKS_KAFKA, View};
 use crate::shards::ShardId;
 
 impl Directory {
-    /// Sends this node's report at once after a local replica has ended a split, because the moving
-    /// namespaces wait until the planner has recorded the outcome.
+    /// Sends this node's report to shard 0 at once. Call it when a local replica has ended a shard
+    /// split: the moving namespaces wait until the planner has recorded the outcome.
     pub(crate) fn report_split(&self) {
         self.0.report_changed.send_replace(());
     }
 
     /// Starts a split by adding its new shard to the layout, and returns that shard's id. `split`
-    /// has the namespaces' current placements.
+    /// must hold the current placements of the namespaces to move.
     pub(crate) async fn begin_split(
         &self,
         mut split: Split,

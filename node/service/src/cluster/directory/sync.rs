@@ -1,6 +1,6 @@
-//! A data shard's leader copies its node's catalogue into the shard's log, and serves no request
-//! that needs a newer catalogue than that copy. Applying a command reads users, so they have to be
-//! in the shard's own state.
+//! A data shard's leader copies its node's catalogue into the shard's log. It serves no request
+//! that needs a newer catalogue than that copy. The copy is needed because applying a command
+//! checks the caller against the users in the shard's own state.
 
 use std::time::Duration;
 
@@ -25,8 +25,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const COPY_POLL: Duration = Duration::from_millis(2);
 
 impl Directory {
-    /// Keeps a data shard's copy of the catalogue current while this node leads the shard, and
-    /// signals changes to the replica's report.
+    /// Keeps a data shard's copy of the catalogue current while this node leads the shard. Also
+    /// triggers a new node report whenever the replica's status changes.
     pub async fn keep_copy(self, shard: Shard) {
         let mut known = self.subscribe();
         let mut leadership = shard.leadership.clone();
@@ -45,8 +45,9 @@ impl Directory {
             let leads = shard.leads();
             let mut is_busy = false;
             if leads && self.lacks_recovery(&shard.replica) {
-                // Withhold the current catalogue, so that the replica serves nothing. Check again
-                // soon, since the recovery may be in the part of its log that is not applied yet.
+                // This replica lacks the shard's last forced recovery. Do not copy the catalogue,
+                // so that the replica serves nothing. Check again soon, because the recovery may be
+                // among its unapplied entries.
                 is_busy = true;
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(
@@ -110,15 +111,15 @@ impl Directory {
         }
     }
 
-    /// Whether the catalogue has yet to record this replica's recovery. Until it does, the former
-    /// majority could serve again if this node crashed.
+    /// Whether this replica had a forced recovery that the catalogue has not recorded yet. Until
+    /// the recovery is recorded, the former majority could serve again if this node crashed.
     pub fn has_unrecorded_recovery(&self, shard: &Shard) -> bool {
         let own = read::numbers_from(&shard.state().read()).unwrap_or(0);
         own > 0 && self.is_unrecorded(shard.id(), own)
     }
 
-    /// Like [`Self::has_unrecorded_recovery`], for any replica. `numbers_from` identifies its last
-    /// recovery, since every recovery raises it.
+    /// Like [`Self::has_unrecorded_recovery`], for a replica on any node. `numbers_from` identifies
+    /// the replica's last recovery, because every recovery raises that number.
     pub fn is_unrecorded(&self, id: ShardId, numbers_from: u64) -> bool {
         let layout = &self.catalogue().layout;
         layout.version >= JOINS
@@ -127,8 +128,8 @@ impl Directory {
                 .is_some_and(|entry| numbers_from > entry.numbers_from)
     }
 
-    /// Whether a replica's history differs from the one in the catalogue, so that it must not act
-    /// for its shard.
+    /// Whether a replica and the catalogue disagree about the shard's last forced recovery. Such a
+    /// replica must not act for its shard.
     pub fn is_fenced(&self, shard: &Shard) -> bool {
         self.lacks_recovery(&shard.replica) || self.has_unrecorded_recovery(shard)
     }
@@ -146,8 +147,8 @@ impl Directory {
                     .shard(shard.id())
                     .is_some_and(|entry| entry.was_lost)
             {
-                // The shard was recreated after losing all replicas. Clients may still hold its old
-                // positions and lease tokens, so continue above them.
+                // The shard was recreated after losing all replicas. Clients may still hold old
+                // positions and lease tokens, so start the new ones above those.
                 let numbers_from =
                     read::numbers_after_loss(&shard.state().read(), shard.replica.wall_ms())?;
                 propose(shard, Op::BeginEpoch(BeginEpoch { numbers_from })).await?;

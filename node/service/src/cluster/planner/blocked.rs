@@ -11,7 +11,8 @@ use crate::shards::ShardId;
 /// The most nodes that the explanation of a blocked move names.
 const NAMED_MAX: usize = 3;
 
-/// The problem of a node with [`super::NodeView::lacks_kafka`], phrased to follow its name.
+/// Explains why a node with [`super::NodeView::lacks_kafka`] is unfit. The text is phrased to
+/// follow the node's name.
 pub const LACKS_KAFKA: &str =
     "was started without --kafka-addr, so Kafka clients could not reach a shard that it leads";
 
@@ -103,8 +104,8 @@ impl View {
             });
         }
         if entry.is_moving() {
-            // The target's free space falls as the replica arrives, so it counts as full only once
-            // it is down to its disk reserve.
+            // The target node counts as full only once it is down to its disk reserve, because the
+            // arriving replica itself uses up free space.
             let is_stuck =
                 |name: &&String| !self.node(name).is_up || self.node(name).free_bytes == 0;
             let target = Some(&entry.to)
@@ -123,8 +124,8 @@ impl View {
         let target_obstacle = |node: &NodeEntry| self.target_obstacle(layout, &node.name, entry.id);
         let mut problems: Vec<Blocked> = others.map(target_obstacle).collect::<Option<_>>()?;
         problems.sort_by_key(|problem| problem.cause);
-        // Unless a node is leaving, do not report a repair that is blocked only by unreachable
-        // nodes, which have their own alerts.
+        // Do not report a repair that is blocked only by unreachable nodes, because those nodes
+        // have their own alerts. Report it anyway if a node is waiting to leave.
         let cause = Some(problems.first()?.cause)
             .filter(|it| leaving.is_some() || *it != Cause::Unreachable)?;
         let named: Vec<String> = problems

@@ -14,8 +14,9 @@ impl View {
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
         let mut loads = self.leader_loads(layout);
         let mut all = Vec::new();
-        // Move leaderships to nodes that Kafka clients can reach. Unlike balancing, this is worth
-        // aborting a split for, because those clients are cut off meanwhile.
+        // First move leaderships to nodes that Kafka clients can reach. Those clients are cut off
+        // until then, so these transfers may even abort a shard split. Transfers for balance may
+        // not.
         all.extend(self.move_shard_zero_leader_for_kafka(layout));
         let shards = layout.shards.iter();
         all.extend(shards.filter_map(|it| self.move_leader_for_kafka(layout, it)));

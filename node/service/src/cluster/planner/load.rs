@@ -15,24 +15,25 @@ use super::{Move, ShardView, View};
 use crate::cluster::directory::hosts;
 use crate::shards::FIRST;
 
-/// A shard's traffic counts this many times on its leader, which receives, replicates and delivers
-/// each message. A follower only receives it.
+/// A shard's traffic counts this many times on its leader. The leader receives, replicates and
+/// delivers each message, while a follower only receives it.
 pub(super) const LEADER_FACTOR: u64 = 3;
 /// A node is overloaded when its load exceeds this multiple of the mean.
 const OVERLOAD: f64 = 1.25;
-/// Load above this fraction of the overload threshold counts as excess, which moves try to reduce.
-/// The gap keeps noise from causing moves.
+/// Moves try to reduce any load above this fraction of the overload threshold. The gap to the
+/// threshold keeps noise from causing moves.
 const COMFORT: f64 = 0.88;
-/// No node is overloaded below this traffic, in bytes per second, or this fraction of its disk.
+/// The lowest overload thresholds: `TRAFFIC_MIN` in bytes per second, and `DISK_MIN` as a fraction
+/// of a node's disk. A node below them never counts as overloaded.
 const TRAFFIC_MIN: f64 = (1 << 20) as f64;
 const DISK_MIN: f64 = 0.5;
 /// After a move, each receiving node must stay within this fraction of the load that the source
 /// node had before.
 const GAIN: f64 = 0.9;
-/// A move must take at least this fraction of its source node's load.
+/// A move is worthwhile only if it removes at least this fraction of the source node's load.
 const SHARE_MIN: f64 = 0.02;
-/// A move's cost below this counts as 0. It is a rounding error, as when two nodes only swap their
-/// loads.
+/// A move's cost (its effect on load balance) below this value counts as 0. Such a cost is a
+/// rounding error, as when two nodes only swap their loads.
 const COST_MIN: f64 = 1e-9;
 
 /// The use of one resource (disk or traffic) on each node that is up and not leaving.
@@ -175,8 +176,8 @@ impl<'a> Loads<'a> {
             }
             let mut shifts = vec![shift(&step.to, amount)];
             if shard.leader == step.from {
-                // The leader's replica moves away, and any other replica may become leader. Assume
-                // the worst: the busiest node does.
+                // The leader's replica moves away, so any other replica may become leader. Assume
+                // the worst case, in which the busiest node becomes leader.
                 let others = entry.nodes.iter().filter(|name| **name != step.from);
                 let gain = |name: &String| if *name == step.to { amount } else { 0 };
                 let used = |name: &&String| (resource.used(name) as u64).saturating_add(gain(name));
@@ -209,8 +210,8 @@ impl<'a> Loads<'a> {
         self.recalled.apply(&recalled);
     }
 
-    /// Picks the option that best relieves an overloaded node: of disk use if `is_for_disk`, and
-    /// otherwise of traffic.
+    /// Picks the move among `options` that best relieves an overloaded node. It relieves disk use
+    /// if `is_for_disk` is set, and traffic otherwise.
     fn best_move(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
         let rate = |step: Move| {
             let [disk, traffic, _] = self.load_shifts(layout.shard(step.shard)?, &step);
@@ -275,8 +276,8 @@ impl View {
         Loads::new(self, layout).traffic.limit as u64 / LEADER_FACTOR
     }
 
-    /// The next move off a node in [`View::overloaded`]. Only one runs at a time, and a leadership
-    /// transfer is preferred, because it copies nothing.
+    /// Chooses the next move off a node in [`View::overloaded`]. Only one such move runs at a time.
+    /// A leadership transfer is preferred to a replica move, because it copies no data.
     pub(super) fn load_move(&self, layout: &Layout) -> Option<Move> {
         let is_waiting = layout.is_paused
             || layout.open_split().is_some()

@@ -32,8 +32,9 @@ pub use load::NodeLoad;
 pub use propose::{Part, Proposal};
 pub use task::keep_planning;
 
-/// The load that a data shard's replica or leadership adds to a node; shard 0 adds 1. With these
-/// weights, the counts of balanced nodes differ by at most one, whether or not shard 0 is counted.
+/// The weight of a data shard's replica or leadership when they are counted per node. Shard 0 has
+/// weight 1. With these weights, the counts of balanced nodes differ by at most one, whether or not
+/// shard 0 is counted.
 const WEIGHT: usize = 2;
 
 /// A plan is cut off after about this many moves, which bounds the work for one request.
@@ -63,8 +64,8 @@ pub struct NodeView {
     pub can_lead: bool,
     /// The node runs a replica of shard 0.
     pub is_member: bool,
-    /// Unlike other nodes, it has no Kafka listener, so Kafka clients could not reach a shard that
-    /// it leads. It gets replicas only if no other node can take them.
+    /// The node has no Kafka listener, although other nodes do. Kafka clients could not reach a
+    /// shard that it leads, so it gets replicas only if no other node can take them.
     pub lacks_kafka: bool,
     /// Disk space above its reserve.
     pub free_bytes: u64,
@@ -79,13 +80,13 @@ pub struct ShardView {
     pub bytes: u64,
     /// The work that its commands cause, in bytes per second.
     pub traffic: u64,
-    /// The shard's traffic during the last sustained overload of any node. 0 means that there was
-    /// none since the last split.
+    /// The shard's traffic during the last sustained overload of any node. 0 means that no overload
+    /// has occurred since the last shard split.
     pub overload_traffic: u64,
 }
 
-/// The free disk space and shard sizes in a [`View`]. Only the leader of shard 0 receives them from
-/// all nodes.
+/// The free disk space and shard sizes in a [`View`]. Only the leader of shard 0 receives these
+/// figures from all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Sizes {
     /// [`NodeView::free_bytes`] of the nodes that are up.
@@ -174,7 +175,8 @@ impl View {
         [roles, self.simulate_balancing(&mut layout)].concat()
     }
 
-    /// Makes the moves that balancing would make, and returns them.
+    /// Simulates the moves that balancing would make, by applying them to `layout`, and returns
+    /// them.
     fn simulate_balancing(&mut self, layout: &mut Layout) -> Vec<Move> {
         let mut all = Vec::new();
         layout.is_paused = false;

@@ -10,13 +10,13 @@ use super::load::{LEADER_FACTOR, Loads};
 use super::{ShardView, View};
 use crate::shards::{FIRST, ShardId};
 
-/// The most splits that one request proposes, which bounds its work. Repeating the request proposes
-/// further splits.
+/// The most splits that one request proposes. The limit bounds the request's work, and repeating
+/// the request proposes further splits.
 const SPLITS_MAX: usize = 16;
 /// Splits are proposed only if they cut the load of the busiest node to this fraction.
 const GAIN: f64 = 0.9;
 
-/// A namespace or partition, which a split cannot divide.
+/// A namespace or partition: the smallest unit that a shard split can move.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
     /// The stored name, such as `shop` or `shop@3`.
@@ -54,7 +54,7 @@ struct Trial {
 impl View {
     /// Proposes the shard splits that, after rebalancing, would clearly relieve the most loaded
     /// node. The cluster gets at most `shards_max` data shards. A shard that holds more than half
-    /// of `bytes_max` is split in any case.
+    /// of `bytes_max` is split regardless of load.
     pub fn propose_splits(
         self,
         layout: Layout,
@@ -83,8 +83,8 @@ impl View {
                 best = (strain, trial.parts.clone());
             }
         }
-        // Propose only each namespace's final shard, so that it moves once even if the simulation
-        // split its new shard again.
+        // The simulation may split a new shard again. Propose only each namespace's final shard, so
+        // that the namespace moves just once.
         let mut proposals = BTreeMap::<ShardId, Proposal>::new();
         for (part, after) in parts.iter().zip(best.1) {
             if after.shard != part.shard {
@@ -148,8 +148,8 @@ impl Trial {
         crate::cluster::directory::hosts(&self.layout, id).map(|node| node.name.as_str())
     }
 
-    /// Chooses about half of a shard's namespaces to move, as indexes into `parts`. Idle ones stay.
-    /// Returns `None` if the shard cannot be divided.
+    /// Chooses the namespaces that carry about half of a shard's load, as indexes into `parts`.
+    /// Idle namespaces are never chosen. Returns `None` if the shard cannot be divided.
     fn parts_to_split_off(&self, id: ShardId, is_for_disk: bool) -> Option<Vec<usize>> {
         let size = |part: &Part| {
             if is_for_disk {

@@ -10,7 +10,7 @@ use super::{Move, View, WEIGHT, replace_node};
 use crate::cluster::settings::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
-/// With fewer zones than this, some zone always holds a majority.
+/// With fewer zones than this, some zone always holds a majority of a shard's replicas.
 const ZONES_MIN: usize = 3;
 
 /// The working state of one planning pass over the shards.
@@ -54,11 +54,11 @@ impl View {
     /// Starts the next moves in `layout`: at most one for each shard and node.
     pub fn start_moves(&self, layout: &mut Layout) -> Vec<Move> {
         let mut round = Round::new(self, layout);
-        // Pause balancing during a split, because a leader change in the source shard would abort
-        // it.
+        // Pause balancing during a shard split. A leader change in the source shard would abort the
+        // split.
         let is_paused = layout.is_paused || layout.open_split().is_some();
         let nodes = layout.nodes.clone();
-        // Without a leader, nobody could change a shard's members.
+        // Skip shards without a leader, because only a leader can change a shard's members.
         let mut led: Vec<_> = layout
             .shards
             .iter_mut()
@@ -82,9 +82,9 @@ impl View {
         round.started
     }
 
-    /// Like [`Self::place`], for the new shard of a split, which needs all its replicas and `bytes`
-    /// of space on each. Nodes without a Kafka listener are not skipped, so that the split is
-    /// refused instead of landing on the busy nodes.
+    /// Like [`Self::place`], for the new shard of a split. That shard needs all its replicas, each
+    /// with `bytes` of disk space. Nodes without a Kafka listener stay candidates. If one is
+    /// chosen, the split is refused, which is better than placing the shard on the busy nodes.
     pub fn place_split(&self, layout: &Layout, bytes: u64) -> Option<Vec<String>> {
         let mut view = self.with_kafka_everywhere();
         for node in view.nodes.values_mut() {
@@ -185,8 +185,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Stops shrinking a shard once the leaving node's removal is cancelled. If the remaining
-    /// voters have no quorum, the shrink would never finish.
+    /// Stops shrinking a shard once the leaving node's removal is cancelled. Otherwise the shrink
+    /// might never finish, because the remaining voters may have no quorum.
     fn cancel_shrink(&mut self, entry: &mut ShardEntry) {
         let is_back = self.staying.contains_key(&entry.from) && self.view.node(&entry.from).is_up;
         if is_back
@@ -199,8 +199,9 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Replaces a node that is lost or leaving. If the node is down, it is replaced even while the
-    /// shard has another move under way, because that move might be waiting for the node.
+    /// Replaces a shard's replica on a node that is lost or leaving. If that node is down, this
+    /// does not wait for the shard's current move, because the move might itself be waiting for the
+    /// node.
     fn repair(&mut self, entry: &mut ShardEntry, nodes: &[NodeEntry]) {
         let going = entry
             .nodes
@@ -241,7 +242,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Gives a replica to a node with a Kafka listener, if repairs have left the shard without one.
+    /// Moves a replica to a node with a Kafka listener, if repairs have left the shard with no
+    /// replica on such a node.
     fn ensure_kafka_replica(&mut self, entry: &mut ShardEntry) {
         let lacks_kafka = |name: &String| self.view.node(name).lacks_kafka;
         if !entry.nodes.iter().all(lacks_kafka) || !self.can_rebalance(entry) {
@@ -289,7 +291,7 @@ impl<'a> Round<'a> {
             .enumerate()
             .filter(|(_, entry)| max_load > min_load + WEIGHT && self.can_rebalance(entry));
         let sources = steady.flat_map(|(at, entry)| entry.nodes.iter().map(move |from| (at, from)));
-        // Among equal candidates, prefer followers, since moving one interrupts no client.
+        // Among equal candidates, prefer to move a follower, because that interrupts no client.
         let rank = |(at, from): (usize, &String)| {
             (
                 self.load(from),
@@ -340,8 +342,8 @@ impl<'a> Round<'a> {
                 )));
             }
         }
-        // If the best move involves a busy node, wait for it. A worse move could mean moving a
-        // replica twice.
+        // If the best move involves a node that is busy with another move, wait. Settling for a
+        // worse move could mean moving a replica twice.
         let Some((_, true, _, at, from, to)) = best else {
             return false;
         };
@@ -400,9 +402,9 @@ impl<'a> Round<'a> {
             .sum()
     }
 
-    /// Whether a shard may be moved for balance: it must be complete, healthy, at rest and not
-    /// pinned. As a result, a node restart triggers no moves, and a shard gets its missing replicas
-    /// first.
+    /// Whether a shard may be moved for balance. It must have all its replicas on healthy nodes,
+    /// and be neither pinned nor already moving. As a result, a node restart triggers no moves, and
+    /// missing replicas are added before any balancing.
     fn can_rebalance(&self, entry: &ShardEntry) -> bool {
         let is_healthy =
             |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);

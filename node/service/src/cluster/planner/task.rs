@@ -24,14 +24,14 @@ const PAUSE: Duration = Duration::from_millis(25);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader collects reports for this long before it moves anything.
 const WARM_UP: Duration = Duration::from_secs(3);
-/// A shard is abandoned if it has not formed within this time, or if one of its nodes goes down
-/// before it has formed.
+/// How long a new shard may take to form its Raft group. The shard is abandoned after this time, or
+/// earlier if one of its nodes goes down.
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait after a change before balancing leaders, so that the reports reflect the
-/// change.
+/// How long to wait after a layout change before balancing leaders, so that the nodes' reports
+/// reflect the change.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
-/// An unneeded demotion of a shard 0 voter is withdrawn after this long, when its removal can no
-/// longer be in flight.
+/// How long to wait before withdrawing an unneeded demotion of a shard 0 voter. After this time,
+/// the voter's removal can no longer be in flight.
 const WITHDRAWAL_DELAY: Duration = Duration::from_secs(5);
 
 struct Planner {
@@ -165,8 +165,8 @@ impl Planner {
         Ok(())
     }
 
-    /// How a shard's latest split has ended. Only its leader is believed, because another replica
-    /// may have been left out by a recovery.
+    /// The outcome of a shard's latest split. Only the leader's report is trusted, because a forced
+    /// recovery may have left out any other replica.
     fn split_outcome(
         &self,
         layout: &Layout,
@@ -192,8 +192,8 @@ impl Planner {
             return view;
         }
         let mut loads = view.node_loads(layout);
-        // Ignore overloads during a split, because the source shard's average still includes
-        // traffic that has moved away.
+        // Ignore overloads during a split. The source shard's average traffic still includes the
+        // namespaces that have moved away.
         loads.retain(|load| (load.is_busy || load.is_full) && layout.open_split().is_none());
         let names = loads.iter().map(|load| load.name.clone());
         let patience = self.directory.settings().balance_after;
@@ -284,8 +284,9 @@ impl Planner {
     /// that cannot be spared.
     fn advance_roles(&mut self, mut view: View, layout: &mut Layout) -> Option<Move> {
         let membership = self.first.replica.membership();
-        // Treat an unreachable learner as lost. It may still send reports although nobody can
-        // connect to it, and would never become a voter.
+        // Treat a learner that this leader cannot reach as lost, because it would never become a
+        // voter. Its reports do not show the problem: it may still send them while nobody can
+        // connect to it.
         let followers = self.first.replica.followers().into_iter();
         let silent = followers.filter(|it| it.report.is_none() && !membership.is_voter(it.id));
         let patience = self.directory.settings().replace_after;
@@ -312,8 +313,8 @@ impl View {
             .map(|_| Self::from_reports(directory, layout, None))
     }
 
-    /// Builds a view from the nodes' reports. A node's silence is measured from `since` at the
-    /// earliest; without `since`, no node counts as lost.
+    /// Builds a view from the nodes' reports. A node's silence is measured from its last report or
+    /// from `since`, whichever is later. If `since` is `None`, no node counts as lost.
     pub(in crate::cluster) fn from_reports(
         directory: &Directory,
         layout: &Layout,
@@ -322,8 +323,8 @@ impl View {
         let reports = directory.reports().borrow().clone();
         let settings = directory.settings();
         let serving = reports.values().filter(|it| it.report.serves_kafka());
-        // Require Kafka listeners only if enough nodes have one to form a shard's majority. Fewer
-        // could not keep any shard reachable for Kafka clients.
+        // Require Kafka listeners only if enough nodes have one to form a shard's majority. With
+        // fewer such nodes, no shard could be kept reachable for Kafka clients.
         let needs_kafka = serving.count() > settings.replicas.min(layout.nodes.len()) / 2;
         let node = |name: &String| {
             let last = reports.get(name);
@@ -379,9 +380,9 @@ impl View {
     }
 }
 
-/// Finds a shard's leader and its report: the leader with the highest term since the last recorded
-/// recovery. The leader of a newer, unrecorded recovery has not served yet, so it counts only while
-/// the former majority has no leader.
+/// Finds a shard's leader and its report. Picks the highest term among the leaders that have the
+/// shard's last recorded forced recovery. The leader of a newer, unrecorded recovery has not served
+/// yet, so it is picked only if the former majority has no leader.
 fn leader_of<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,
@@ -418,8 +419,8 @@ fn bootstrap_replica_report<'a>(
         .get(entry.nodes.first()?)
         .filter(|one| one.is_up())?
         .report;
-    // A report with an older revision may be from before the node's restart, and name the group
-    // that was lost.
+    // Ignore a report with an older catalogue revision. It may be from before the node's restart,
+    // and still name the shard's lost Raft group.
     if entry.was_lost && report.revision < revision {
         return None;
     }

@@ -1,7 +1,8 @@
 //! Keeps the number of voters in shard 0, by having data nodes and members change their roles.
 //!
 //! A member that is marked for demotion stays marked, because the membership task may already be
-//! removing it. The exception is a live member without a successor, which that task never removes.
+//! removing it. The exception is a live member without a successor. The membership task never
+//! removes such a member.
 
 use quorate_machine::command::{Layout, NodeEntry};
 
@@ -42,7 +43,8 @@ impl View {
         })
     }
 
-    /// The live members that are marked for demotion, although no node is there to succeed them.
+    /// The live members that are marked for demotion, although no node is available to replace
+    /// them.
     pub(super) fn needless_demotions<'a>(
         &self,
         layout: &'a Layout,
@@ -54,7 +56,8 @@ impl View {
         })
     }
 
-    /// The data node to promote, unless a promotion is under way.
+    /// Chooses the data node to promote to a member of shard 0. Returns `None` while a promotion is
+    /// under way.
     fn node_to_promote<'a>(
         &self,
         layout: &'a Layout,
@@ -85,8 +88,8 @@ impl View {
         layout.nodes.iter().filter(fits).min_by_key(rank)
     }
 
-    /// The live member to demote. A demotion restarts the node, so every node that is not lost must
-    /// be ready, with no role change pending.
+    /// Chooses the live member to demote to a data node. A demotion restarts that node. So none is
+    /// chosen until every node that is not lost is ready, and has no role change pending.
     fn node_to_demote<'a>(
         &self,
         layout: &Layout,

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use quorate_machine::effect::Lease;
 
-/// Leases that a settle response reported as revoked, kept until the revocation notification
-/// arrives. A lease's assignment notification may still be in flight, and must not cause a delivery
-/// after that response.
+/// Leases that a settle response has reported as revoked. They are remembered so that a late
+/// assignment notification does not deliver them after that response. Each is forgotten when its
+/// revocation notification arrives.
 #[derive(Default)]
 pub(super) struct RevokedLeases {
-    /// Each lease's message count, keyed by its first token, which is unique.
+    /// Each lease's message count, keyed by the lease's first token. Tokens are unique.
     counts: BTreeMap<u64, u32>,
 }
 

@@ -82,8 +82,8 @@ pub enum Event {
     Revoked {
         /// The lease.
         lease: Lease,
-        /// Whether the messages were cancelled or dropped. If so, the consumer keeps its later
-        /// leases.
+        /// Whether the messages were cancelled or dropped. In that case, the consumer's leases on
+        /// later messages stay valid.
         is_removed: bool,
     },
     /// The session is over.

@@ -22,9 +22,9 @@ use crate::shards::ShardId;
 const DETOUR_TTL: Duration = Duration::from_secs(5);
 
 impl Service {
-    /// Delivers a relay command like [`Self::deliver`], but may send it through a third node. It
-    /// searches for a new such node only if `may_search` is set, because a search would delay the
-    /// first report that a target is down.
+    /// Delivers a relay command like [`Self::deliver`], but may send it through a third node. A new
+    /// third node is searched for only if `may_search` is set. Searching would delay the first
+    /// report that a target is down.
     pub(super) async fn deliver_with_detour(
         &self,
         served: &Served,
@@ -62,8 +62,9 @@ impl Service {
         direct
     }
 
-    /// The nodes to try if the target's leader is unreachable: one of its followers, and the leader
-    /// of partition 0, which may be [holding](super::hold) its own outbox for these messages.
+    /// The nodes to relay through if the target shard's leader is unreachable: one of that shard's
+    /// followers, and the leader of partition 0. Partition 0 may be [holding back](super::hold) its
+    /// own messages until these arrive.
     async fn detour_candidates(&self, namespace: &str, target: ShardId) -> Vec<String> {
         let directory = &self.0.directory;
         if !self.is_follower(target) {
@@ -82,7 +83,7 @@ impl Service {
         hosts.into_iter().map(|host| host.peer_addr).collect()
     }
 
-    /// Forwards another node's relay directly to its target.
+    /// Forwards another node's relay command directly to its target partition.
     ///
     /// # Errors
     /// Why the target has not taken it.

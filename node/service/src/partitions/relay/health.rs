@@ -75,8 +75,8 @@ impl Service {
         }
     }
 
-    /// Whether the partition's shard serves a linearizable read in time. A weaker check would not
-    /// do: a leader that has lost its majority still calls itself leader.
+    /// Whether the partition's shard serves a linearizable read in time. Asking who leads would not
+    /// be enough, because a leader that has lost its majority still reports itself as leader.
     async fn is_up(&self, partition: &str) -> bool {
         let question = Relay {
             namespace: partition.into(),

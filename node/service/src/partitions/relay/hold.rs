@@ -1,5 +1,6 @@
-//! Holds back, in partition 0, the message that a relayed join step (a change to a fan-in or an
-//! event) publishes, until the step's source partition has relayed its earlier messages.
+//! Keeps a fan-in's or event's message from overtaking earlier messages. A relayed join step (a
+//! change to a fan-in or an event) may publish a message in partition 0. That message is held back
+//! until the step's source partition has relayed its earlier messages.
 //!
 //! A held message also delays the rest of its outbox. It therefore waits for earlier messages only
 //! if whatever blocks them would block that outbox too. It does not wait for a source that is down,
@@ -23,17 +24,17 @@ use crate::error::CommandError;
 use crate::served::Served;
 use crate::served::silence::Silence;
 
-/// The target partition to name in a probe about a held-back message that has not been assigned to
-/// a partition yet. Only other unassigned messages then count as earlier.
+/// The target partition to name in a probe about a held-back message that is not assigned to a
+/// partition yet. Such a message waits only for other unassigned messages.
 const UNPLACED: u32 = u32::MAX;
 /// The timeout for probing a source partition: enough for a direct call to time out and for a retry
 /// through another node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(7);
 
 impl Served {
-    /// Lists a partition's message outboxes to other partitions, each with the sequence number of
-    /// its first batch that the target has not accepted. Skips outboxes that are blocked by a
-    /// quota.
+    /// Lists a partition's message outboxes to other partitions. Each comes with the sequence
+    /// number of its oldest batch that the target has not accepted. Skips outboxes that are blocked
+    /// by a quota.
     fn oldest_unsent_per_outbox(&self, namespace: &str) -> Vec<(Outbound, u64)> {
         let state = self.shard.state().read();
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
@@ -49,8 +50,8 @@ impl Served {
         outboxes.into_iter().filter_map(oldest).collect()
     }
 
-    /// Flags the relayed changes to fan-ins and events whose resulting messages could overtake this
-    /// partition's unsent messages for the same queue.
+    /// Sets `is_behind` on relayed changes to fan-ins and events. A change is flagged if the
+    /// message that it triggers could overtake this partition's unsent messages for the same queue.
     pub(super) fn flag_overtaking_join_steps(&self, joins: &Outbound, steps: &mut [Parcel]) {
         let unsent = self.oldest_unsent_per_outbox(&bind(&joins.namespace, joins.source));
         if unsent.is_empty() {
@@ -58,9 +59,9 @@ impl Served {
         }
         for step in steps {
             let join = Join::decode(step.messages.clone()).unwrap_or_default();
-            // A signal does not name the queue of the message that it triggers, so an unsent
-            // message for any queue counts as earlier. Partition 0 knows the queue, and probes only
-            // for that one.
+            // A signal does not name the queue of the message that it triggers. So for a signal, an
+            // unsent message for any queue counts as earlier. Partition 0 knows the queue, and
+            // later probes only for that queue.
             let is_earlier = |(outbox, oldest): &(Outbound, u64)| {
                 *oldest < step.number
                     && (join.kind() == JoinKind::Signal || outbox.queue == join.queue)
@@ -69,9 +70,10 @@ impl Served {
         }
     }
 
-    /// Answers a probe for this partition's oldest unrelayed batch for a queue. The response's
-    /// `next` is that batch's sequence number. The probe's `source` field carries the target
-    /// partition of the message that is held back for it.
+    /// Answers partition 0's probe for this partition's oldest unrelayed batch for a queue.
+    /// Partition 0 holds back a message until that batch is relayed. The probe's `source` field
+    /// carries the held message's target partition, and the response's `next` is the batch's
+    /// sequence number.
     pub(super) async fn answer_oldest_unsent_probe(
         &self,
         question: &Relay,
@@ -135,8 +137,8 @@ impl Service {
             queue: outbox.queue.clone(),
             ..Relay::default()
         };
-        // Probe even a source partition that missed earlier probes: it may be back, and have just
-        // sent this change to a fan-in or event.
+        // Probe the source partition even if it missed earlier probes. It may have recovered, and
+        // just have sent this change to a fan-in or event.
         let directory = &self.0.directory;
         let shard = directory.catalogue().shard_of(&question.namespace);
         let asked = self.deliver_with_detour(served, question, Purpose::Probe, true);

@@ -20,15 +20,15 @@ use crate::error::CommandError;
 use crate::messages::transactions::Transaction;
 use crate::served::Served;
 
-/// A relay without progress for this long counts as stuck. This bounds the wait for an unresponsive
-/// target, whose outbox is marked as blocked only later.
+/// A relay without progress for this long counts as stuck. Without this limit, a wait for an
+/// unresponsive target partition would last until its outbox is marked as blocked.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// How long a transaction waits for earlier changes to fan-ins and events to be relayed. It is
-/// short because the other transactions on the same stream wait too.
+/// How long a transaction waits for earlier changes to fan-ins and events to be relayed. The wait
+/// is short, because it also delays the other transactions on the same stream.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
 
 impl Served {
-    /// Waits until the partition that owns the outbox `joins` has relayed its other messages with
+    /// Waits until the source partition of the outbox `joins` has relayed its message batches with
     /// sequence numbers in `numbers`. Ignores blocked outboxes, and gives up if nothing moves for
     /// [`STUCK_AFTER`].
     pub(super) async fn await_earlier_parcels(&self, joins: &Outbound, numbers: Range<u64>) {
@@ -56,8 +56,8 @@ impl Served {
                     .lock()
                     .contains_key(&(outbox.key.clone(), outbox.target))
         });
-        // Skip the batches that partition 0 has already accepted: the message that the fan-in or
-        // event publishes will queue behind them there.
+        // Skip the batches that partition 0 has already accepted. The fan-in's or event's message
+        // will queue behind them in partition 0, so it cannot overtake them.
         let each = |outbox: &Outbound| {
             let first = self
                 .accepted_below(outbox)
@@ -69,9 +69,9 @@ impl Served {
     }
 
     /// Waits for relayed changes to fan-ins and events that a transaction's messages would
-    /// otherwise overtake. If they take too long, the client has to resend the transaction. Once
-    /// they count as stuck, a different refusal tells a worker to set the transaction aside and
-    /// continue with other keys.
+    /// otherwise overtake. If the wait times out, fails with `Postponed`, and the client resends
+    /// the transaction. If the changes are stuck, fails with `BehindStep`, and a worker sets the
+    /// transaction aside to continue with other keys.
     pub(super) async fn await_joins(
         &self,
         namespace: &str,
@@ -79,8 +79,8 @@ impl Served {
     ) -> Result<(), CommandError> {
         // Ignore a failed lookup: an unknown namespace is refused later.
         let ahead = {
-            // Skip queues in which this transaction settles a lease: the earlier message may be
-            // waiting for the capacity that the settle frees.
+            // Skip queues in which this transaction settles a lease. Waiting could deadlock there,
+            // because the earlier message may need the capacity that this settle frees.
             let is_settled =
                 |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
             let keys = all

@@ -54,8 +54,9 @@ impl Service {
             unassign_waiter(shard, context.namespace(), join);
         }
         if shard.replica.written_version() < JOINS {
-            // If this is a data shard that is about to raise its version to match shard 0, the
-            // client should retry. Otherwise the joins are rejected when they are proposed.
+            // Ask the client to retry if this data shard is about to raise its format version to
+            // match shard 0. In any other case, the state machine rejects the fan-ins and events
+            // when they are proposed.
             let is_raising =
                 shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising {
@@ -122,9 +123,9 @@ impl Service {
         };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
-        // A client from before format version 7 may have stored the fan-in or event in another
-        // shard, so search them. A wait needs no search: it runs in its message's partition, where
-        // such a client's signal is stored too.
+        // Search the other shards, because a client from before format version 7 may have stored
+        // the fan-in or event there. `JoinKind::Wait` needs no search. It runs in its message's
+        // partition, and such a client stores the signal in that same partition.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
             let shards = self.other_shards(namespace);
             let each = shards
@@ -160,8 +161,8 @@ impl Service {
         join.home = answer.home.unwrap_or(0);
         let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
         match probe::check_refusal(&answer, &join.queue) {
-            // Accept the change to the fan-in or event despite a full relay backlog, because it may
-            // be what drains the backlog.
+            // Accept the change to the fan-in or event even though the relay backlog is full. The
+            // change may be needed to drain that backlog.
             Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),
             checked => Ok(checked?),
         }
@@ -249,9 +250,9 @@ impl Service {
     }
 }
 
-/// A waiter is the message that an event publishes when it fires. Clients assign one without a key
-/// to the event's partition. This clears the assignment if the waiter's queue lacks that partition,
-/// so that its id selects one instead.
+/// Clears the partition assigned to an event's waiter (the message that the event publishes when it
+/// fires), if the waiter's queue lacks that partition. The waiter's id then selects the partition.
+/// Clients assign a waiter without a key to the event's own partition.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
         return;

@@ -71,8 +71,8 @@ impl Served {
         }
     }
 
-    /// Whether the messages with relay sequence numbers in `span` wait in an outbox whose target
-    /// did not accept the last attempt.
+    /// Whether the messages with relay sequence numbers in `span` are blocked. They are if the
+    /// target partition did not accept the last relay from their outbox.
     pub(crate) fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
         let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else {
             return Ok(false);
@@ -105,8 +105,8 @@ impl Served {
 }
 
 impl Service {
-    /// Waits until a request's messages have reached their partitions, so that nothing published
-    /// after the request's response overtakes them.
+    /// Waits until a request's messages have been relayed to their partitions. A message that is
+    /// published after the response then cannot overtake them.
     pub(crate) async fn await_transit(
         &self,
         context: &Context,
@@ -117,9 +117,9 @@ impl Service {
             Some(span) => {
                 let served = context.served()?;
                 let moved = served.shard.await_departure(context.namespace());
-                // If a shard split moves the namespace away, the outcome is unknown: its outboxes
-                // in this shard are then deleted whether or not the messages have reached their
-                // partitions.
+                // If a shard split moves the namespace away, the outcome is unknown. The split
+                // deletes the namespace's outboxes in this shard, whether or not their messages
+                // have arrived.
                 let arrived = tokio::select! {
                     biased;
                     () = Box::pin(moved) => Err(CommandError::Unknown),
@@ -137,8 +137,7 @@ impl Service {
         context: &Context,
         queue: &str,
     ) -> Result<(), CommandError> {
-        // The lookup is refused only if the namespace was deleted, which leaves nothing to wait
-        // for.
+        // If the lookup is refused, the namespace was deleted, and there is nothing to wait for.
         let last = read::defining(
             &self.shard(context)?.state().read(),
             context.namespace(),
@@ -148,9 +147,9 @@ impl Service {
             .await
     }
 
-    /// Before a queue is created, waits until the deletion of an earlier queue of that name has
-    /// reached every partition, and fails on timeout. Otherwise messages for the new queue could be
-    /// deleted with the old one.
+    /// Waits until the deletion of an earlier queue with this name has reached every partition, and
+    /// fails on timeout. Call it before creating a queue. Otherwise messages for the new queue
+    /// could be deleted with the old one.
     pub(crate) async fn await_deletion(
         &self,
         context: &Context,
@@ -191,9 +190,9 @@ impl Service {
             .sum())
     }
 
-    /// Warnings about blocked outboxes from the request's partition to others that affect a queue.
-    /// A partitioned queue shows all such outboxes, because the messages that its handlers and
-    /// forward rules publish to other queues cannot be attributed to it.
+    /// Warnings about blocked relays from the request's partition that affect `queue`. For a
+    /// partitioned queue, all blocked relays are reported. Its handlers and forward rules may
+    /// publish to any queue, and their messages do not record where they came from.
     pub(crate) fn transit_warnings(
         &self,
         context: &Context,

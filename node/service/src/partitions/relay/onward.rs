@@ -18,8 +18,8 @@ use crate::Service;
 use crate::error::CommandError;
 use crate::served::Served;
 
-/// How long a partition that passes relayed batches on waits for them to reach their final
-/// partitions, before it reports them as pending.
+/// How long an intermediate partition waits for relayed batches to reach their final partitions.
+/// After that, it reports the batches to their source as pending.
 const ONWARD_WAIT: Duration = Duration::from_millis(250);
 /// The initial pause between polls for relayed batches that have not reached their final
 /// partitions. It grows to [`RETRY_MAX`] while nothing changes.
@@ -36,8 +36,9 @@ impl Served {
             .unwrap_or(0)
     }
 
-    /// Waits briefly for the batches that this partition passed on to reach their final partitions,
-    /// unless they are blocked. Returns those that have not arrived.
+    /// Waits briefly for the batches that this partition passed on to reach their final partitions.
+    /// Does not wait for blocked batches. Returns the sequence numbers of the batches that have not
+    /// arrived.
     pub(super) async fn await_final_delivery(
         &self,
         outbox: &Relay,
@@ -125,8 +126,8 @@ impl Service {
         }
     }
 
-    /// Asks the target partition about the batches that it has accepted, page by page, and removes
-    /// from the outbox those that have reached their final partitions. Never returns.
+    /// Removes batches from the outbox once they have reached their final partitions. To find out,
+    /// it polls the target partition about the accepted batches, page by page. Never returns.
     async fn poll_and_trim_accepted(&self, served: &Served, outbox: &Outbound) {
         let mut first = 0;
         let mut end = 0;

@@ -1,7 +1,7 @@
 //! Lets child workflow runs, signals, cancels and resumes overtake earlier messages in their outbox
-//! to another partition, when the target workflow refuses those. Otherwise a new run that is
-//! blocked by a quota would hold up the runs that could free space. The state machine's
-//! `ops/partitioned/overtake.rs` receives them.
+//! to another partition, if the target workflow refuses the earlier messages. Otherwise a new run
+//! that is blocked by a quota would hold up the runs that could free space. The state machine's
+//! `ops/partitioned/overtake.rs` receives the overtaking messages.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,13 @@ use super::Purpose;
 use crate::Service;
 use crate::served::Served;
 
-/// After scanning a blocked outbox for workflow messages that may skip ahead, pause for this
-/// multiple of the scan's duration, because each scan reads the whole outbox.
+/// The pause between scans of a blocked outbox, as a multiple of the last scan's duration. A scan
+/// looks for workflow messages that may skip ahead, and has to read the whole outbox.
 const PAUSE_FACTOR: u32 = 4;
 
 impl Served {
-    /// Builds a relay command for partition `target`, with as many as fit of the outbox's batches
-    /// whose sequence numbers are in `numbers`.
+    /// Builds a relay command for partition `target` from the outbox's batches with sequence
+    /// numbers in `numbers`. It includes as many of those batches as fit.
     pub(super) fn build_relay(&self, outbox: &Outbound, target: u32, numbers: &[u64]) -> Relay {
         let known = self.relays.overtaking.lock().get(&outbox.key).copied();
         let command = read::relay(&self.shard.state().read(), outbox, target, numbers);
@@ -113,8 +113,9 @@ impl Service {
     }
 }
 
-/// The sequence numbers of the batches that may be relayed out of order, because no earlier batch
-/// in `page` or `held` shares one of their hashed ordering keys.
+/// The sequence numbers of the batches in `page` that may be relayed out of order. A batch
+/// qualifies only if it shares no hashed ordering key with `held`, or with an earlier batch in
+/// `page`.
 fn numbers_free_to_overtake(page: &[Queued], held: &BTreeSet<u64>) -> Vec<u64> {
     let mut seen = BTreeSet::<u64>::new();
     let mut numbers = Vec::new();

@@ -52,8 +52,8 @@ const BACKLOG: u64 = 7;
 /// Probe result, not a refusal: the shard is still relaying a change to the fan-in or event, or its
 /// removal.
 pub(super) const IN_TRANSIT: u64 = 8;
-/// Probe result, not a refusal: this partition does not store the fan-in or event, but one from
-/// before format version 7 may be in any partition.
+/// Probe result, not a refusal: this partition does not store the fan-in or event. If it was
+/// created before format version 7, any other partition may store it.
 pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
 /// Probe result, not a refusal: the fan-in or event is still open, so that a finished part or a
 /// signal could complete it.
@@ -82,8 +82,8 @@ impl Service {
             return Ok(Routes::default());
         };
         // Only a transaction that both settles and publishes can overtake a relayed change to a
-        // fan-in or event. Any other follows a response that already waited for that change to
-        // arrive.
+        // fan-in or event. Other transactions are sent after a response that already waited for the
+        // change to arrive.
         if !all.settle.is_empty() && !all.publish.is_empty() {
             served.await_joins(context.namespace(), all).await?;
         }
@@ -100,8 +100,8 @@ impl Service {
             outlines
                 .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
-        // Cancelling the message that an event would publish is relayed too, so probe that
-        // message's queue.
+        // A cancel of an event's pending message is also relayed to partition 0, so probe that
+        // message's queue too.
         for cancel in all
             .cancel
             .iter()

@@ -90,8 +90,9 @@ impl Service {
             .await
     }
 
-    /// Checks that a change to a fan-in or event would not overtake its relayed removal. While
-    /// partition 0 is down, the change waits only for other partitions' removals and signals.
+    /// Checks that a change to a fan-in or event would not overtake a removal of it that is still
+    /// being relayed. While partition 0 is down, the change waits only for other partitions'
+    /// removals and signals.
     pub(super) async fn check_no_removal_in_transit(
         &self,
         served: &Served,
@@ -147,9 +148,9 @@ impl Service {
     }
 }
 
-/// Decides whether a request on a fan-in or event may proceed, from the shards' reports of what
-/// they are still relaying for it. An outage is reported as backpressure, so it does not use up a
-/// message's attempts.
+/// Decides whether a request on a fan-in or event may proceed. `answers` says what each shard is
+/// still relaying for that fan-in or event. A shard's outage is reported as backpressure, so that
+/// the failure does not use up a message's delivery attempts.
 fn check_answers(
     question: &Join,
     first: ShardId,
@@ -183,7 +184,7 @@ fn check_answers(
 }
 
 /// Builds a probe about the fan-in or event `key`. The answer ignores the outbox of the probe's
-/// `home` partition, because a single outbox is already ordered.
+/// `home` partition, because changes in the same outbox cannot overtake each other.
 fn build_probe(key: &str) -> Join {
     Join {
         key: key.into(),
@@ -200,7 +201,8 @@ pub(super) fn is_probe(join: &Join) -> bool {
 }
 
 /// Answers another shard's probe for changes to a fan-in or event that are still being relayed. It
-/// waits only for those already in the outboxes, since a busy one always has newer changes.
+/// waits only for changes that are already in the outboxes. A busy outbox keeps getting new
+/// changes, so waiting for all would never end.
 pub(super) async fn answer(
     served: &Served,
     namespace: &str,
@@ -234,9 +236,9 @@ pub(super) async fn answer(
     })
 }
 
-/// Finds the last relayed change to a fan-in or event, numbered below `end`, that matches the probe
-/// and that the target has not accepted. Accepted changes are skipped, because they stay in the
-/// outbox for as long as their messages wait for a full queue.
+/// Finds the last change to a fan-in or event in `outbox` that matches the probe and is numbered
+/// below `end`. Changes that the target partition has accepted are skipped. Such a change stays in
+/// the outbox for as long as its message waits for a full queue.
 fn last_unaccepted_join_step(
     served: &Served,
     outbox: &Outbound,

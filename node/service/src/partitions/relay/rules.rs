@@ -43,8 +43,8 @@ impl Service {
         Ok(decode_all(Some(schema).filter(|it| !it.is_empty()))?.pop())
     }
 
-    /// Sends a queue's new schema rule to the other partitions, as a [`Purpose::NewRule`]. A
-    /// partition that cannot be reached learns it from its next probe.
+    /// Sends a queue's new schema rule to the other partitions, as a [`Purpose::NewRule`]. An
+    /// unreachable partition learns the rule when it next probes partition 0.
     pub(crate) async fn report_rule(&self, shard: &Shard, namespace: &str, rule: QueueRule) {
         let all = read::partition_shards(&shard.state().read(), namespace).unwrap_or_default();
         let report = |partition| {
@@ -80,11 +80,11 @@ impl Service {
                 .insert(key, Some(rule.clone()).filter(|it| it.rule != 0));
         }
         if rule.rule != 0 && !has_rules(served, namespace)? {
-            // Record in the log that the namespace has schema rules, so that this partition's next
-            // leader refuses publishes until partition 0 has told it the rule.
+            // Record in the Raft log that the namespace has schema rules. This partition's next
+            // leader then refuses publishes until it has learned the rule from partition 0.
             let context = Context::new(Principal::Node, namespace.into(), Some(served.clone()));
-            // A transaction must not be empty, so add a condition that always holds: only partition
-            // 0 has this key.
+            // A transaction must not be empty, so require that the schema registry's key is absent.
+            // That always holds here, because only partition 0 has the key.
             let absent = Condition::Version(RequireVersion {
                 key: SCHEMA_STATE_KEY.into(),
                 version: 0,

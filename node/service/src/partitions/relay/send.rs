@@ -1,5 +1,5 @@
-//! Empties a shard's outboxes, which hold parcels: batches of messages for other partitions. An
-//! outbox has at most one relay in flight to each target, which keeps its parcels in order.
+//! Empties a shard's outboxes, which hold parcels: batches of messages for other partitions. To
+//! keep its parcels in order, an outbox has at most one relay in flight to each target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::served::Served;
 
 /// The maximum number of relays in flight from one shard to another.
 const IN_FLIGHT_MAX: usize = 32;
-/// The bounds on a blocked outbox's retry delay, which otherwise equals the time for which the
-/// outbox has been blocked.
+/// The bounds on a blocked outbox's retry delay. Within these bounds, the delay equals the time for
+/// which the outbox has been blocked.
 pub(super) const RETRY_MIN: Duration = Duration::from_millis(20);
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(1);
 
@@ -61,7 +61,8 @@ impl Service {
             served.relays.at_quota.lock().clear();
             served.relays.taken.lock().clear();
             served.relays.overtaking.lock().clear();
-            // Only the leader is told when schema rules change, so drop the cached ones.
+            // Drop the cached schema rules. This node no longer leads, and only the leader is told
+            // when they change.
             served.relays.probed.lock().clear();
             served.validators.mark_stale();
         }
@@ -133,8 +134,8 @@ impl Service {
             let mut sent = tokio::select! {
                 biased;
                 sent = sending.next() => sent,
-                // Wake up for new queue definitions, so that a target partition that is down does
-                // not delay them for the others.
+                // Also wake up when new queue definitions are added. Otherwise one target partition
+                // that is down would delay the definitions for all other partitions.
                 _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
             };
             while let Some(Sent {
@@ -152,8 +153,8 @@ impl Service {
         }
     }
 
-    /// Waits while this replica is fenced, then returns the semaphore that limits its in-flight
-    /// relays to the target's shard.
+    /// Returns the semaphore that limits the relays in flight to the target partition's shard.
+    /// First waits while this replica is fenced off after a forced recovery.
     pub(super) async fn await_relay_limit(
         &self,
         served: &Served,
@@ -172,8 +173,8 @@ impl Service {
         turns.entry(shard).or_insert_with(new).clone()
     }
 
-    /// Sends one relay command to partition `target`, with as many as fit of the first batches
-    /// whose sequence numbers are in `numbers`.
+    /// Sends one relay command to partition `target`. The command carries the outbox's batches with
+    /// sequence numbers in `numbers`, from the first, as far as they fit.
     pub(super) async fn send(
         &self,
         served: &Served,
@@ -271,8 +272,9 @@ impl Service {
     }
 }
 
-/// Sorts an outbox's waiting items into those that have reached all their target partitions and,
-/// for each target, those that it still lacks.
+/// Splits an outbox's waiting items by whether they have arrived. Returns the numbers of the items
+/// that have reached all their target partitions, and for each target the numbers that it still
+/// lacks.
 fn split_by_arrival(
     waiting: &[Waiting],
     next: &BTreeMap<u32, u64>,

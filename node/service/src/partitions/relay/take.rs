@@ -188,10 +188,10 @@ impl Service {
                     return Err(CommandError::Internal(problem.into()));
                 }
             };
-        // Before format version 7, a source partition confirms all accepted batches to its clients,
-        // so their messages must reach their final partitions before this responds. For a named
-        // queue, `pending` below checks that instead, because the span may include the source's own
-        // batches.
+        // Before format version 7, the messages must reach their final partitions before this
+        // responds, because the source partition confirms every accepted batch to its clients. For
+        // a named queue, `pending` below checks the arrival instead, since `span` may include the
+        // source's own batches.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.
             served

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::watches::{Watch, Watches};
 
-/// The most notifications queued for one consumer's stream. Credit limits assignments, so a
-/// consumer that exceeds this has stopped reading, and loses its stream.
+/// The most notifications queued for one consumer's stream. A consumer that exceeds this loses its
+/// stream. It must have stopped reading, because its credit limits how many assignments it gets.
 const NOTIFICATIONS_MAX: usize = 16 * 1024;
 
 /// A notification for one consumer.
@@ -94,7 +94,8 @@ impl Session {
 }
 
 impl Hub {
-    /// Counts how often namespaces have left the shard or arrived in it, since the replica started.
+    /// Subscribes to a counter of changes in where requests belong. It rises when a split moves
+    /// namespaces out of or into the shard, and when a queue's partitioning changes.
     pub fn moves(&self) -> tokio::sync::watch::Receiver<u64> {
         self.moves.subscribe()
     }
@@ -111,7 +112,8 @@ impl Hub {
             .add(owner, quorate_machine::effect::id_hash(id))
     }
 
-    /// Like [`Self::watch`], for the entries that are sent to the workflow run with this id.
+    /// Like [`Self::watch`], for the journal entries, such as signals, that are sent to the
+    /// workflow run with this id.
     pub fn watch_journal(&self, owner: &str, id: &str) -> Option<Watch> {
         self.watches
             .add(owner, quorate_machine::effect::journal_hash(id))
@@ -191,8 +193,9 @@ impl Hub {
         self.transit.subscribe()
     }
 
-    /// Routes an effect to its stream or watches. Only a leader tracks sessions that have no stream
-    /// yet; another node loads them from the state when it becomes leader.
+    /// Routes an applied entry's effect to the consumer stream or the watches that it concerns.
+    /// Sessions without a stream are tracked only while this node is `leading`. A follower loads
+    /// them from the state when it becomes leader.
     pub(super) fn route_effect(&self, effect: Effect, leading: bool) {
         let (consumer, notification) = match effect {
             Effect::Attached {
@@ -249,8 +252,8 @@ impl Hub {
             .collect()
     }
 
-    /// Mutes and returns the sessions that have been without a stream for `after`, so that their
-    /// deliveries can be paused. Each is returned only once.
+    /// Marks as muted, and returns, the sessions that have been without a stream for `after`. The
+    /// caller pauses their deliveries. Each session is returned only once.
     pub(super) fn mute(&self, now: Instant, after: Duration) -> Vec<Absent> {
         let mut muted = Vec::new();
         for (consumer, session) in self.consumers.lock().iter_mut() {

@@ -99,8 +99,8 @@ async fn dispatch(
     due.send_replace(stored.unwrap_or_default());
     let leadership = replica.leadership();
     while let Some(entry) = applied.recv().await {
-        // Wake the ticker only for an earlier deadline. Nearly every settle postpones the deadline,
-        // and the ticker notices that when it wakes for the old deadline.
+        // Wake the ticker only if the deadline has moved earlier. Nearly every settle moves it
+        // later, and the ticker sees the later deadline when it wakes for the old one.
         due.send_if_modified(|due| {
             let former = std::mem::replace(due, entry.next_deadline_ms);
             due.unwrap_or(u64::MAX) < former.unwrap_or(u64::MAX)

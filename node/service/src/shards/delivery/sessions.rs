@@ -36,7 +36,8 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         let Ok(term) = leadership.wait_for(|l| l.mine).await.map(|l| l.term) else {
             return;
         };
-        // The state includes all sessions from earlier terms only after the barrier.
+        // Wait for a read barrier. Only then does the state include all sessions from earlier
+        // terms.
         if replica.is_cut_off() || replica.read_barrier(BARRIER_TIMEOUT).await.is_err() {
             tokio::time::sleep(CHECK_INTERVAL).await;
             continue;
@@ -104,8 +105,8 @@ async fn expire_sessions(
             was_here,
         } in hub.timed_out_sessions(Instant::now())
         {
-            // Forget sessions whose namespace a split has moved away. There can be many, and ending
-            // each would cost a Raft entry only to be refused.
+            // Just forget a session whose namespace a split has moved away. A command to end it
+            // would be refused, and there can be many such sessions.
             if read::consumer_has_left(&replica.state().read(), consumer).unwrap_or(false) {
                 hub.forget(consumer, generation);
                 continue;
@@ -128,8 +129,9 @@ async fn expire_sessions(
             // On success, the entry's effect removes the session from the hub. An unknown
             // outcome is retried in the next round.
             if let Ok(Err(_)) = proposer.propose(end()).await {
-                // The session has ended, or was resumed under another generation, whose timer
-                // must then start.
+                // The command was refused: the session has already ended, or was resumed under
+                // another generation. Reload the sessions, to start the timer of any new
+                // generation.
                 hub.forget(consumer, generation);
                 adopt_sessions(hub, replica);
             }

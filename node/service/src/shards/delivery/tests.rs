@@ -94,8 +94,8 @@ fn non_leader_tracks_no_sessions() {
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
 }
 
-/// A session without a stream is muted once. A stream of the same generation that opens later would
-/// receive nothing, so it ends and its client attaches again.
+/// A session without a stream is muted once. If a stream of the same generation opens later, it
+/// would receive nothing. That stream therefore ends, so that its client attaches again.
 #[test]
 fn deliveries_to_a_disconnected_consumer_pause_until_it_reconnects() {
     let hub = Hub::default();

@@ -13,8 +13,8 @@ use crate::shards::proposal::{LeaderTime, Proposer, STAMP_AGE_MS_MAX};
 
 /// The minimum pause between ticks, so that due work that cannot complete causes no busy loop.
 const TICK_INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// The maximum pause between ticks. A pause lasts as long as the preceding tick took, so other
-/// commands get half of the time even if a million messages are due.
+/// The maximum pause between ticks. Up to this limit, a pause lasts as long as the preceding tick
+/// took. Other commands thus get half of the time, even if a million messages are due.
 const TICK_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The longest sleep before the ticker checks the deadline again, because replicated time may run
 /// slightly faster than the timer.
@@ -35,8 +35,8 @@ pub async fn run(
         if planted(Bug::TickerStops) && leadership.borrow().term > 3 {
             return;
         }
-        // Propose no ticks while a split imports into this shard. They do not advance its time, so
-        // they would never stop.
+        // Propose no ticks while a split imports into this shard. Ticks do not advance an importing
+        // shard's time, so the ticker would propose them endlessly.
         if time.is_importing(&replica.state().read()) {
             tokio::time::sleep(TICK_PAUSE_MAX).await;
             continue;

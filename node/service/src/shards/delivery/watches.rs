@@ -8,8 +8,8 @@ use quorate_budget::{Budget, Permit};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// The limit on watches per shard. Each namespace gets a fair share, which is 65,536 if no other
-/// namespace has watches.
+/// The limit on watches per shard. One namespace may use three quarters of it, which is 65,536
+/// watches, if no other namespace has any.
 const WATCHES_MAX: usize = 87_382;
 
 /// The waiters, by a key's hash or a queue's id. A collision only causes a spurious wake-up.

@@ -170,8 +170,8 @@ fn command_bytes(command: &Measured) -> usize {
 }
 
 impl QueuedCommand {
-    /// Whether the caller is still waiting. A caller that gave up got an unknown outcome and may
-    /// have moved on, so its command is better dropped than proposed late.
+    /// Whether the caller still waits for the result. A command whose caller gave up is dropped
+    /// rather than proposed late, because the caller may already have moved on.
     fn is_awaited(&self) -> bool {
         !self.caller.answer.is_closed()
     }

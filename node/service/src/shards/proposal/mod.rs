@@ -41,7 +41,8 @@ pub type FirstVoters = Box<dyn Fn(usize) -> Option<usize> + Send + Sync>;
 /// How long a simulation may delay a proposal.
 const SIMULATED_DELAY: Duration = Duration::from_millis(20);
 
-/// Entries below this size cost more to replicate than their commands cost to apply.
+/// The size below which a Raft entry counts as small. Replicating a small entry costs more than
+/// applying its commands.
 const SMALL_BYTES: usize = 128 * 1024;
 /// While this many small entries are in flight, the proposer waits, so that new commands accumulate
 /// for the next entry.
@@ -98,8 +99,8 @@ impl Proposer {
     /// [`Pending`].
     pub async fn submit(&self, command: Measured, urgency: Urgency, permit: Permit) -> Pending {
         let (answer, receiver) = oneshot::channel();
-        // If the proposer has stopped, the send below drops the reply channel, which `Pending`
-        // reports.
+        // If the proposer has stopped, the send below drops the reply channel. `Pending` then
+        // reports that the command was not proposed.
         let held = Holding::new(Component::Waiting, command.bytes());
         let caller = Caller {
             answer,
@@ -192,8 +193,9 @@ struct Packer {
     in_flight: Arc<Semaphore>,
 }
 
-/// The version for a new cluster to begin with: the highest that all members support. `None` once a
-/// command was applied; from then on, only an operator raises the version.
+/// The format version for a new cluster to begin with: the highest that all members support.
+/// Returns `None` once any command was applied, because from then on only an operator raises the
+/// version.
 pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
     read::now_ms(&replica.state().read())
         .ok()
@@ -226,8 +228,8 @@ impl Packer {
     /// Compresses the message batches of an entry. `bytes` is the entry's uncompressed size, to
     /// which the size limits were applied.
     fn compress(&self, commands: &mut [Measured], bytes: usize) {
-        // Forced compression uses tiny blocks, which can make the entry grow, so simulations force
-        // it only for entries far below the size limit.
+        // Simulations force compression only for entries far below the size limit. Forced
+        // compression uses tiny blocks, and so can make an entry larger.
         let is_forced =
             8 * bytes <= self.entry_bytes && buggify("node/proposal/compress_everything");
         let policy = if is_forced {
@@ -265,8 +267,8 @@ impl Packer {
                 None
             };
             is_new = first.is_some();
-            // A new cluster's version raise goes last, since no caller waits for its reply. It fits
-            // in the space reserved for the entry's header.
+            // Append a new cluster's version raise last, because no caller waits for its reply. The
+            // extra command fits in the space reserved for the entry's header.
             commands.extend(first.and_then(|to| {
                 Measured::of(Op::RaiseVersion(self.initial_version_raise(to))).ok()
             }));
@@ -297,7 +299,7 @@ impl Packer {
     }
 }
 
-/// Sends each caller its result. It runs inside openraft's tasks, so it does nothing else.
+/// Sends each caller its result. This runs inside openraft's tasks, so it must do no other work.
 fn answer_all(callers: VecDeque<Caller>, result: Result<Vec<Outcome>, NotDone>) {
     match result {
         Ok(mut outcomes) => {

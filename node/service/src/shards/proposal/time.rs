@@ -60,12 +60,13 @@ const STAMP_TIMEOUT: Duration = Duration::from_secs(2);
 const SLEW: u64 = 10;
 /// How often a replica checks the latest applied timestamp.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The maximum lag at a leader change that `docs/semantics.md` promises, provided that replication
-/// takes no longer than this minus [`POLL_INTERVAL`].
+/// The most that replicated time may fall behind at a leader change, as `docs/semantics.md`
+/// promises. The promise holds if replication latency plus [`POLL_INTERVAL`] stays within this
+/// value.
 #[cfg(test)]
 const LAG_MS_MAX: u64 = 250;
-/// A new leader warns if its clock differs from replicated time by more than this. It is also the
-/// threshold for a corrective step.
+/// A new leader warns if its clock differs from replicated time by more than this. Replicated time
+/// also steps forward only if the voters' clocks are ahead by more than this.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
 
 /// A shard's replicated time, as this node would write it into an entry.
@@ -76,8 +77,8 @@ pub struct LeaderTime {
     /// The origin of monotonic time.
     begun: Instant,
     leader_clock: Mutex<LeaderClock>,
-    /// Set once the shard can no longer become the target of a split, so that this check can be
-    /// skipped.
+    /// Set once the shard can no longer become the target of a split. `is_importing` then returns
+    /// false without reading the state.
     is_settled: AtomicBool,
 }
 
@@ -96,15 +97,15 @@ impl LeaderTime {
         }
     }
 
-    /// Whether a split is still copying namespaces into this shard. It then follows the source
-    /// shard's time.
+    /// Whether a split is still copying namespaces into this shard. During the copy, this shard
+    /// follows the source shard's time.
     pub(crate) fn is_importing(&self, state: &StateReader<'_>) -> bool {
         if self.replica.me().shard == FIRST || self.is_settled.load(Ordering::Relaxed) {
             return false;
         }
         let is_importing = split::is_importing(state).unwrap_or(true);
-        // A split's import begins with the shard's first catalogue. A shard that has one and is not
-        // importing therefore never will.
+        // A split's import begins with the shard's first catalogue. So if the shard has a catalogue
+        // and is not importing, it never will import.
         let has_catalogue = read::catalogue_progress(state).is_ok_and(|it| it.complete > 0);
         self.is_settled
             .fetch_or(has_catalogue && !is_importing, Ordering::Relaxed);
@@ -150,16 +151,17 @@ impl LeaderTime {
         now_ms
     }
 
-    /// Like [`Self::now_ms`], but `None` unless this process leads or has applied a timestamp from
-    /// a then-current term.
+    /// Like [`Self::now_ms`], but `None` if this process does not know the time. It knows the time
+    /// if it leads, or has applied a timestamp while that timestamp's term was still current.
     pub fn known_ms(&self) -> Option<u64> {
         let now_ms = self.now_ms();
         let leader_clock = self.leader_clock.lock();
         (leader_clock.knows_time || leader_clock.leading.is_some()).then_some(now_ms)
     }
 
-    /// The time for a request that may have arrived before this node became leader. A process that
-    /// does not know the time yet uses its wall clock, because its last timestamp may be days old.
+    /// The best guess of the time, for a request that may have arrived before this node became
+    /// leader. If this process does not know the replicated time yet, it uses its wall clock. Its
+    /// last applied timestamp may be days old.
     pub fn likely_ms(&self) -> u64 {
         self.known_ms()
             .unwrap_or_else(|| self.now_ms().max(self.clock.now_ms()))
@@ -203,8 +205,8 @@ impl LeaderTime {
 
     fn applied_stamp(&self) -> AppliedStamp {
         let state = self.replica.state().read();
-        // An unreadable state is about to stop the node. Until then, 0 is safe, since it is older
-        // than any timestamp.
+        // If the state is unreadable, the node is about to stop. Using 0 until then is safe,
+        // because 0 is older than any timestamp.
         let stamp_ms = read::now_ms(&state).unwrap_or_default();
         AppliedStamp {
             stamp_ms,
@@ -235,12 +237,12 @@ struct LeaderClock {
     /// A lower bound on replicated time, and when it was computed.
     floor_us: u64,
     floor_at: Duration,
-    /// The term of the last applied entry, and the latest timestamp when that term was first seen.
-    /// Any later timestamp belongs to that term.
+    /// `term` is the term of the last applied entry. `stamp_before_ms` is the latest timestamp when
+    /// that term was first seen, so any later timestamp belongs to that term.
     term: u64,
     stamp_before_ms: u64,
-    /// Whether a timestamp from a then-current term was applied, so that this process knows the
-    /// time.
+    /// Whether this process knows the time, because it has applied a timestamp while that
+    /// timestamp's term was still current.
     knows_time: bool,
     leading: Option<Leading>,
     /// When reads began to wait for the next timestamp.
@@ -322,8 +324,8 @@ impl LeaderClock {
                 }
             }
         };
-        // A former leader's timestamp still counts if it was applied here only after this
-        // leadership began.
+        // Never fall behind the last applied timestamp. A former leader's entry may be applied here
+        // only after this node became leader.
         let now_us = leading.now_us.max(self.stamp_ms.saturating_mul(1000));
         self.leading = Some(Leading { now_us, ..leading });
         now_us / 1000
@@ -338,16 +340,16 @@ impl LeaderClock {
             .max(self.lower_bound_us(at))
     }
 
-    /// A lower bound on the time: extrapolated from the timestamp that arrived fastest, assuming
-    /// that the leader always slews backwards.
+    /// A lower bound on replicated time. It is extrapolated from the timestamp that arrived with
+    /// the least delay, at the slowest rate at which replicated time can run.
     fn lower_bound_us(&self, at: Duration) -> u64 {
         let passed = micros(at.saturating_sub(self.floor_at));
         self.floor_us.saturating_add(passed - passed / SLEW)
     }
 
     /// Whether a read should keep waiting for a new timestamp. All reads share one
-    /// [`STAMP_TIMEOUT`], so once it expires, reads from a cluster that cannot write are no longer
-    /// delayed.
+    /// [`STAMP_TIMEOUT`]. Once it has expired, reads no longer wait, so a cluster that cannot write
+    /// does not delay each of them.
     fn awaits_stamp(&mut self, at: Duration) -> bool {
         at.saturating_sub(*self.awaited_at.get_or_insert(at)) < STAMP_TIMEOUT
     }
@@ -358,8 +360,9 @@ impl LeaderClock {
 }
 
 impl Leading {
-    /// Steps forward to the voters' agreed time, if another voter has reported and that time is far
-    /// ahead. A step ends leases early, so a small difference is corrected by slewing instead.
+    /// Steps the time forward to the voters' agreed time, if another voter has just reported and
+    /// the agreed time is far ahead. A small difference is left to slewing, because a step ends
+    /// leases early.
     fn corrected(self, AgreedTime { wall_ms, unheard }: AgreedTime) -> Self {
         let steps =
             unheard < self.unheard && wall_ms > self.now_us / 1000 + CLOCK_DIFFERENCE_MS_MAX;
