@@ -81,10 +81,15 @@ impl Stage {
 
     /// Starts the setup command or the check. Its output goes to `NAME.log`.
     pub(super) fn start(&self, name: &str, command: &[OsString]) -> io::Result<Group> {
-        self.start_with(&self.checks_gateway, name, command)
+        self.start_command_with_gateway(&self.checks_gateway, name, command)
     }
 
-    fn start_with(&self, gateway: &Gateway, name: &str, command: &[OsString]) -> io::Result<Group> {
+    fn start_command_with_gateway(
+        &self,
+        gateway: &Gateway,
+        name: &str,
+        command: &[OsString],
+    ) -> io::Result<Group> {
         let env: Environment = vec![
             ("QUORATE_ENDPOINT", self.nodes.endpoints().join(",").into()),
             ("QUORATE_HTTP_URL", self.nodes.http_url().into()),
@@ -116,8 +121,11 @@ impl Stage {
                     .all(|it| it.index != index || it.is_replacement)
             {
                 let name = format!("worker-{}", index + 1);
-                let group =
-                    self.start_with(&self.workers_gateway, &name, &process::shell(command))?;
+                let group = self.start_command_with_gateway(
+                    &self.workers_gateway,
+                    &name,
+                    &process::shell(command),
+                )?;
                 workers.push(Worker {
                     index,
                     group,

@@ -482,7 +482,7 @@ fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v
             replicas.push(ReplicaStatus {
                 shard,
                 role: "unreachable".into(),
-                voter: !has_all_recovered_voters(all, shard),
+                voter: !all_voters_of_recovered_shard_responded(all, shard),
                 ..Default::default()
             });
         }
@@ -495,7 +495,7 @@ fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v
 
 /// Whether every voter of a shard that underwent recovery has responded. The catalogue cannot tell,
 /// because it still lists the lost nodes, which no longer vote.
-fn has_all_recovered_voters(all: &[NodeStatus], shard: u32) -> bool {
+fn all_voters_of_recovered_shard_responded(all: &[NodeStatus], shard: u32) -> bool {
     let replicas = || {
         all.iter()
             .flat_map(|node| node.replicas.iter().flatten())
