@@ -14,6 +14,7 @@ mod tests;
 
 use std::io;
 use std::pin::pin;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 pub use space::{BLOCK_BYTES, Spool, SpoolResult, UploadShare, Uploads};
@@ -80,9 +81,32 @@ pub struct Upload {
     /// The memory reserved for `buffer`. If `None`, `buffer` keeps less than one spool block
     /// between calls.
     memory: Option<Permit>,
+    /// The allowance of its connection, which replaces `memory`; see [`Interleaving`].
+    allowance: Option<Arc<Permit>>,
     spooled: Option<Spooled>,
     /// When the sender will have fallen too far behind the minimum rate.
     deadline: Instant,
+}
+
+/// The state of a connection that sends several messages at once.
+///
+/// If such connections waited for one message's memory while they hold that of another, they could
+/// deadlock. They wait for an allowance instead, which covers all their incomplete messages.
+#[derive(Default)]
+pub struct Interleaving(Weak<Permit>);
+
+impl Interleaving {
+    /// The caller must keep the total size of the connection's incomplete messages within this.
+    pub const BYTES_MAX: usize = 32 << 20;
+
+    async fn allowance(&mut self, share: &UploadShare) -> Arc<Permit> {
+        if let Some(held) = self.0.upgrade() {
+            return held;
+        }
+        let allowance = Arc::new(share.allowances().acquire(Self::BYTES_MAX).await);
+        self.0 = Arc::downgrade(&allowance);
+        allowance
+    }
 }
 
 struct Spooled {
@@ -98,6 +122,7 @@ impl UploadShare {
             size,
             buffer: Vec::new(),
             memory: None,
+            allowance: None,
             spooled: None,
             deadline: Instant::now() + LAG_MAX,
         }
@@ -115,12 +140,25 @@ impl Upload {
     /// # Errors
     /// The spool cannot be written.
     pub async fn append(&mut self, data: &[u8]) -> Result<(), UploadError> {
+        self.append_interleaved(data, None).await
+    }
+
+    /// Like [`Self::append`]. `others` must be given while the connection has other incomplete
+    /// messages.
+    ///
+    /// # Errors
+    /// The spool cannot be written.
+    pub async fn append_interleaved(
+        &mut self,
+        data: &[u8],
+        others: Option<&mut Interleaving>,
+    ) -> Result<(), UploadError> {
         self.postpone_deadline_for(data.len());
         if self.try_reserve_memory(data.len()) {
             self.buffer.extend_from_slice(data);
             return Ok(());
         }
-        Box::pin(self.append_without_memory(data)).await
+        Box::pin(self.append_without_memory(data, others)).await
     }
 
     /// Reads up to the announced size. The sender may pause for at most `silence_max`.
@@ -173,7 +211,8 @@ impl Upload {
     /// Whether the sender is too slow, and holds space that is scarce.
     pub fn is_overdue(&self) -> bool {
         let holds_scarce_space = || {
-            (self.memory.as_ref()).is_some_and(|it| it.share.is_contended())
+            (self.memory.as_ref().or(self.allowance.as_deref()))
+                .is_some_and(|it| it.share.is_contended())
                 || self.spooled.is_some() && self.share.is_spool_scarce()
         };
         self.deadline <= Instant::now() && holds_scarce_space()
@@ -217,7 +256,7 @@ impl Upload {
     /// bytes are covered.
     fn try_reserve_memory(&mut self, more: usize) -> bool {
         let needed = self.buffer.len() + more;
-        if self.memory.as_ref().is_some_and(|it| it.bytes >= needed) {
+        if self.allowance.is_some() || self.memory.as_ref().is_some_and(|it| it.bytes >= needed) {
             return true;
         }
         if self.spooled.is_some() {
@@ -234,22 +273,24 @@ impl Upload {
         };
         let memory = self.share.memory_for(capacity).try_acquire(capacity);
         // A request for more than the whole budget is granted less than it asked for.
-        let memory = memory.filter(|it| it.bytes >= capacity);
-        memory.map(|memory| self.set_memory(memory)).is_some()
-    }
-
-    fn set_memory(&mut self, memory: Permit) {
-        let more = memory.bytes.saturating_sub(self.buffer.len());
-        self.buffer.reserve_exact(more);
+        let Some(memory) = memory.filter(|it| it.bytes >= capacity) else {
+            return false;
+        };
+        self.buffer.reserve_exact(capacity - self.buffer.len());
         self.memory = Some(memory);
+        true
     }
 
-    async fn append_without_memory(&mut self, data: &[u8]) -> Result<(), UploadError> {
+    async fn append_without_memory(
+        &mut self,
+        data: &[u8],
+        others: Option<&mut Interleaving>,
+    ) -> Result<(), UploadError> {
         let began = Instant::now();
         let block_bytes = (self.buffer.len() + data.len()) / BLOCK_BYTES * BLOCK_BYTES;
         let disk = match block_bytes {
             0 => None,
-            _ => self.wait_for_disk_or_memory(block_bytes).await,
+            _ => self.wait_for_disk_or_memory(block_bytes, others).await,
         };
         self.buffer.reserve_exact(data.len());
         self.buffer.extend_from_slice(data);
@@ -262,7 +303,11 @@ impl Upload {
 
     /// Waits for spool space, and returns its permit. Returns `None` if memory for the rest of the
     /// upload was reserved first.
-    async fn wait_for_disk_or_memory(&mut self, disk_bytes: usize) -> Option<Permit> {
+    async fn wait_for_disk_or_memory(
+        &mut self,
+        disk_bytes: usize,
+        others: Option<&mut Interleaving>,
+    ) -> Option<Permit> {
         let rest = self.size.max() - self.spooled_bytes();
         let budget = match self.size {
             Size::Exactly(_) => self.share.memory_for(rest),
@@ -270,13 +315,19 @@ impl Upload {
             // Waiting on that budget could deadlock, so use the budget for long uploads.
             Size::AtMost(_) => self.share.memory_for(usize::MAX),
         };
-        let mut memory = pin!(budget.acquire(rest));
+        let share = self.share.clone();
+        let mut memory = pin!(async {
+            match others {
+                Some(others) => self.allowance = Some(others.allowance(&share).await),
+                None => self.memory = Some(budget.acquire(rest).await),
+            }
+            self.buffer.reserve_exact(rest - self.buffer.len());
+        });
         loop {
-            if let Some(disk) = self.share.try_take_disk(disk_bytes) {
+            if let Some(disk) = share.try_take_disk(disk_bytes) {
                 return Some(disk);
             }
-            if let Ok(memory) = timeout(CHECK_INTERVAL, &mut memory).await {
-                self.set_memory(memory);
+            if timeout(CHECK_INTERVAL, &mut memory).await.is_ok() {
                 return None;
             }
         }

@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
-use super::UploadError;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{CHECK_INTERVAL, Interleaving, UploadError};
 use crate::{Budget, Permit, Share};
 
 const MIB: usize = 1 << 20;
@@ -41,7 +44,11 @@ struct Space {
     small: Budget,
     short: Budget,
     long: Budget,
+    /// For connections that interleave messages, while the spool is full.
+    allowances: Budget,
     disk: Budget,
+    /// When the size of `disk` must be computed again.
+    resize_at: Mutex<Option<Instant>>,
     spool: OnceLock<Box<dyn Spool>>,
     last_id: AtomicU64,
 }
@@ -64,7 +71,9 @@ impl Uploads {
             small: Budget::new(short_bytes),
             short: Budget::new(short_bytes),
             long: Budget::new(long_bytes),
+            allowances: Budget::new(3 * Interleaving::BYTES_MAX),
             disk: Budget::new(0),
+            resize_at: Mutex::default(),
             spool: OnceLock::new(),
             last_id: AtomicU64::new(0),
         }))
@@ -113,11 +122,26 @@ impl UploadShare {
     /// Resizes the spool's disk budget, and returns this owner's share. The budget is at most half
     /// of the disk space that would be free if the spool were empty.
     fn current_disk_share(&self) -> Share {
-        let Space { disk, spool, .. } = &*self.space;
-        let free = spool.get().map_or(0, |spool| spool.free_bytes());
-        let half = free.saturating_add(disk.used() as u64) / 2;
-        disk.resize(half.min(SPOOL_BYTES_MAX as u64) as usize);
+        let Space {
+            disk,
+            spool,
+            resize_at,
+            ..
+        } = &*self.space;
+        let now = Instant::now();
+        let mut resize_at = resize_at.lock();
+        // Asking the file system is too slow to do for each of many uploads.
+        if resize_at.is_none_or(|at| at <= now) {
+            *resize_at = Some(now + CHECK_INTERVAL);
+            let free = spool.get().map_or(0, |spool| spool.free_bytes());
+            let half = free.saturating_add(disk.used() as u64) / 2;
+            disk.resize(half.min(SPOOL_BYTES_MAX as u64) as usize);
+        }
         self.share_of(disk)
+    }
+
+    pub(super) fn allowances(&self) -> Share {
+        self.share_of(&self.space.allowances)
     }
 
     pub(super) fn try_take_disk(&self, bytes: usize) -> Option<Permit> {

@@ -160,6 +160,27 @@ async fn a_sender_that_stalled_while_it_waited_is_ended_soon_and_delays_no_small
     assert!(began.elapsed() < 3 * LAG_MAX, "{:?}", began.elapsed());
 }
 
+#[tokio::test(start_paused = true)]
+async fn without_disk_space_connections_that_interleave_messages_all_finish() {
+    let share = Uploads::new(MIB, 3 * MIB).share("a");
+    let sent = message(2 * MIB);
+    let connection = async || {
+        let mut others = Interleaving::default();
+        let mut uploads = [(); 3].map(|()| share.begin(Size::Exactly(sent.len())));
+        for part in sent.chunks(MIB / 4) {
+            for upload in &mut uploads {
+                (upload.append_interleaved(part, Some(&mut others)).await).unwrap();
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+        for upload in uploads {
+            assert!(upload.finish().await.unwrap() == sent);
+        }
+    };
+    let all = futures::future::join_all((0..10).map(|_| connection()));
+    assert!(timeout(LAG_MAX, all).await.is_ok());
+}
+
 #[tokio::test]
 async fn a_small_message_that_arrives_at_once_needs_no_space() {
     let share = Uploads::new(0, 0).share("a");

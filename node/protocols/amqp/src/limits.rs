@@ -21,7 +21,7 @@ pub const TABLE_DEPTH_MAX: usize = amq_protocol::types::MAX_FIELD_NESTING;
 pub const HEARTBEAT_SECONDS: u16 = 60;
 /// Per-connection byte limit for partly received messages. Open transactions have a separate limit
 /// of the same size.
-pub const BUFFERED_BYTES_MAX: usize = 32 << 20;
+pub const BUFFERED_BYTES_MAX: usize = quorate_budget::upload::Interleaving::BYTES_MAX;
 /// The number of messages prefetched for a `no-ack` consumer.
 pub const NO_ACK_PREFETCH: u32 = 1024;
 /// Longest header value that bindings, filters and native consumers see, in bytes.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
-use quorate_budget::upload::{CHECK_INTERVAL, Upload, UploadError};
+use quorate_budget::upload::{CHECK_INTERVAL, Interleaving, Upload, UploadError};
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -43,6 +43,7 @@ pub(super) struct Dispatcher {
     partial_bytes: usize,
     /// When to check next whether a partly received message is overdue.
     upload_check_at: Instant,
+    interleaving: Interleaving,
     pub(super) barrier: Barrier,
 }
 
@@ -78,6 +79,7 @@ impl Dispatcher {
             inbox_bytes,
             partial_bytes: 0,
             upload_check_at: Instant::now(),
+            interleaving: Interleaving::default(),
             barrier,
         }
     }
@@ -136,7 +138,7 @@ impl Dispatcher {
         let has_others = self.partial_bytes > partial.announced_bytes();
         let message = tokio::select! {
             biased;
-            stored = partial.store(&self.shared.memory, has_others) => {
+            stored = partial.store(&self.shared.memory, has_others.then_some(&mut self.interleaving)) => {
                 stored.map_err(Exception::from)?
             }
             () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),

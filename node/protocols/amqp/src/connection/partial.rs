@@ -1,19 +1,12 @@
 //! A message whose frames are still arriving, and its memory.
 
-use std::time::Duration;
-
 use amq_protocol::protocol::basic;
 use bytes::Bytes;
-use quorate_budget::upload::{Size, Upload, UploadError};
+use quorate_budget::upload::{Interleaving, Size, Upload, UploadError};
 use quorate_gateway::Memory;
-use tokio::time::timeout;
 
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::message::Published;
-
-/// How long a connection may wait for upload memory while it has other incomplete messages. Those
-/// messages hold memory too, so without a limit such connections could deadlock.
-const INTERLEAVED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A partly received message. Its bytes are copied, so that they do not pin the read buffer.
 pub(super) struct Partial {
@@ -63,26 +56,20 @@ impl Partial {
         self.part = part;
     }
 
-    /// Stores the frames received so far, and returns the message if it is complete. `has_others`
-    /// says whether the connection has more partly received messages.
+    /// Stores what has arrived, and returns the message if it is complete. `others` is given if the
+    /// connection has more partly received messages.
     pub(super) async fn store(
         &mut self,
         memory: &Memory,
-        has_others: bool,
+        others: Option<&mut Interleaving>,
     ) -> Result<Option<Published>, UploadError> {
         let is_complete = self.missing_bytes == 0;
         // An incomplete message is charged to the upload budget. The exception is a connection's
         // only incomplete message, while it has no body: its header counts as part of the read
         // buffer.
-        let must_keep = !is_complete && (has_others || !self.part.is_empty());
+        let must_keep = !is_complete && (others.is_some() || !self.part.is_empty());
         if must_keep || self.upload.is_some() {
-            let moved = Box::pin(self.move_to_upload(memory));
-            match has_others {
-                true => timeout(INTERLEAVED_WAIT_MAX, moved)
-                    .await
-                    .map_err(|_| UploadError::Full)??,
-                false => moved.await?,
-            }
+            Box::pin(self.move_to_upload(memory, others)).await?;
         }
         if !is_complete {
             return Ok(None);
@@ -107,10 +94,16 @@ impl Partial {
         }))
     }
 
-    async fn move_to_upload(&mut self, memory: &Memory) -> Result<(), UploadError> {
+    async fn move_to_upload(
+        &mut self,
+        memory: &Memory,
+        mut others: Option<&mut Interleaving>,
+    ) -> Result<(), UploadError> {
         let size = Size::Exactly(self.announced_bytes());
         let upload = (self.upload).get_or_insert_with(|| Box::new(memory.uploads.begin(size)));
-        upload.append(&std::mem::take(&mut self.properties)).await?;
-        upload.append(&std::mem::take(&mut self.part)).await
+        for data in [&mut self.properties, &mut self.part].map(std::mem::take) {
+            (upload.append_interleaved(&data, others.as_deref_mut())).await?;
+        }
+        Ok(())
     }
 }
