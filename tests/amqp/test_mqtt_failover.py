@@ -202,5 +202,5 @@ def test_an_amqp_connection_ends_if_its_exclusive_queue_expired_in_an_outage():
         client.channel.queue_declare("", exclusive=True)
         with cluster.without_quorum():
             time.sleep(70)
-        with pytest.raises(ConnectionClosedByBroker, match="320.*expired"):
+        with pytest.raises(ConnectionClosedByBroker, match=r"320.*expired"):
             client.connection.sleep(PATIENCE)

@@ -3,16 +3,19 @@
 import random
 import re
 import select
+import shutil
 import socket
+import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from urllib.request import urlopen
 
 import pytest
 from conformance.harness.common import PATIENCE, until
 from pika.frame import Header
-from pika.spec import Basic, BasicProperties, Channel, Confirm
+from pika.spec import Basic, BasicProperties, Channel, Confirm, Connection, Queue
 
 from harness.broker import running
 from harness.client import unique
@@ -44,7 +47,7 @@ def stomp(node, stack, topic=TOPIC, body=LARGE, is_sized=True):
     client = stack.enter_context(closing(Stomp(node.stomp_port)))
     size = f"content-length:{len(body)}\n" if is_sized else ""
     head = f"SEND\ndestination:/topic/{topic}\nreceipt:1\n{size}\n"
-    return client.socket, head.encode() + body + b"\0", lambda: client.read().command == "RECEIPT"
+    return (client.socket, head.encode() + body + b"\0", lambda: client.read().command == "RECEIPT")
 
 
 def unsized_stomp(node, stack, topic, body):
@@ -138,3 +141,31 @@ def test_connections_that_interleave_large_messages_all_finish(node):
     with ExitStack() as stack, ThreadPoolExecutor(12) as threads:
         wires = [stack.enter_context(closing(Wire(node.port))).open() for _ in range(12)]
         assert all(threads.map(interleave, wires))
+
+
+@pytest.mark.full
+def test_requests_on_another_channel_do_not_keep_stalled_messages_alive():
+    def flood(wire):
+        request = method(Queue.Delete(queue="missing", nowait=True))
+        with suppress(OSError):
+            while True:
+                wire.send(request * 1000)
+
+    # This reserve leaves no disk space for the spool.
+    disk = shutil.disk_usage(tempfile.gettempdir())
+    reserve_mib = (disk.free + disk.total) // 2 >> 20
+    with running(1, "--disk-reserve", f"{reserve_mib}MiB") as cluster, ExitStack() as stack:
+        [node] = cluster.nodes
+        wire = stack.enter_context(closing(Wire(node.port))).open()
+        wire.call(Channel.Open(), 2)
+        header = Header(2, len(LARGE), BasicProperties()).marshal()
+        wire.send(method(Basic.Publish(routing_key=TOPIC), 2) + header + framed(3, bytes(5000), 2))
+        threading.Thread(target=flood, args=[wire], daemon=True).start()
+
+        def is_ended():
+            # Each of these is ended too, but the next keeps the memory scarce.
+            stall([amqp(node, stack)], 200_000)
+            return select.select([wire.socket], [], [], 0)[0]
+
+        until("the end of the connection", is_ended)
+        assert wire.expect(Connection.Close).reply_code == 506

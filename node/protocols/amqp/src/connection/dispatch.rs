@@ -10,6 +10,7 @@ use quorate_budget::upload::{CHECK_INTERVAL, Interleaving, Upload, UploadError};
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until};
 
 use super::partial::Partial;
@@ -93,9 +94,12 @@ impl Dispatcher {
             let next = tokio::select! {
                 biased;
                 next = reader.next() => next?,
-                end = self.wait_until_overdue() => return Err(end),
+                // A flood of heartbeats would otherwise use up the task's budget before the timer.
+                end = unconstrained(self.wait_until_overdue()) => return Err(end),
             };
             let began = Instant::now();
+            // A client could cause waits with other frames, to keep a stalled message alive.
+            let is_wait_excused = matches!(next.1, Frame::Body(_));
             match next {
                 (0, Frame::Method(AMQPClass::Connection(method), _)) => {
                     Box::pin(self.handle_connection_method(method, logins)).await?
@@ -115,7 +119,7 @@ impl Dispatcher {
                 }
             }
             if self.partial_bytes > 0 {
-                if began.elapsed() >= EXCUSED_PAUSE_MIN {
+                if is_wait_excused && began.elapsed() >= EXCUSED_PAUSE_MIN {
                     self.uploads().for_each(|upload| upload.excuse(began));
                 }
                 self.check_uploads(began)?;
