@@ -47,7 +47,7 @@ def stomp(node, stack, topic=TOPIC, body=LARGE, is_sized=True):
     client = stack.enter_context(closing(Stomp(node.stomp_port)))
     size = f"content-length:{len(body)}\n" if is_sized else ""
     head = f"SEND\ndestination:/topic/{topic}\nreceipt:1\n{size}\n"
-    return (client.socket, head.encode() + body + b"\0", lambda: client.read().command == "RECEIPT")
+    return client.socket, head.encode() + body + b"\0", lambda: client.read().command == "RECEIPT"
 
 
 def unsized_stomp(node, stack, topic, body):
