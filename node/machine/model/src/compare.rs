@@ -562,8 +562,7 @@ fn compare_consumers(
     )
 }
 
-/// Zeroes the count of bytes saved by compression, because the model does not track it. The
-/// invariant checks verify that count instead.
+/// Zeroes the bytes saved by compression, which the invariant checks verify instead of the model.
 fn without_compressed_sizes(stat: read::Stat) -> read::Stat {
     read::Stat {
         saved_bytes: 0,
