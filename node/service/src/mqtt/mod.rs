@@ -160,6 +160,10 @@ impl Service {
                 let at_ms = session.now_ms()? + GRACE_MS;
                 served.mqtt_sessions.set_deadline(&id, Some(at_ms));
                 session.take_over(connection, open, connected_ms).await?;
+                if session.row.was_present {
+                    // The previous connection could commit until the takeover was stored.
+                    session.reload_packets().await?;
+                }
             }
             let listed = self.add_gateway_connection(context, "mqtt", &connection.client_id);
             let holder = served.mqtt_sessions.hold(id.clone(), connection.number);

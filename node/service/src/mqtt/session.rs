@@ -5,7 +5,9 @@ use prost::Message as _;
 use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
 use quorate_machine::read::{self, KvEntry};
 use quorate_machine::reply::Refusal;
-use quorate_terms::mqtt::{CLIENT_PREFIXES, COPIES_PREFIX, SESSION_PREFIX, client_queue};
+use quorate_terms::mqtt::{
+    CLIENT_PREFIXES, COPIES_PREFIX, PACKETS_PREFIX, SESSION_PREFIX, client_queue,
+};
 use tokio::sync::OwnedMutexGuard;
 
 use super::row::{Copies, Row};
@@ -63,6 +65,17 @@ impl Session {
             copies_version,
             lock,
         })
+    }
+
+    /// Reads the record of unfinished QoS 2 exchanges again.
+    pub(super) async fn reload_packets(&mut self) -> Result<(), CommandError> {
+        let keys = [format!("{PACKETS_PREFIX}{}", self.client_id)];
+        let read = self.service.query(&self.context, [Need::Nothing], |state| {
+            read::kv(state, self.context.namespace(), &keys)
+        });
+        let (mut found, _) = read.await?;
+        self.packets = found.pop().map(|it| it.value).unwrap_or_default();
+        Ok(())
     }
 
     pub(super) fn id(&self) -> SessionId {
