@@ -69,9 +69,7 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
             peak > LARGE_REQUEST_BYTES as u64 / 2,
             "nothing was gathered: {peak} bytes"
         );
-        // Calls without a reservation use one owner's share of the memory for uploads.
-        let bound = HALF_SENT_BOUND + 120 * MIB;
-        assert!(peak < bound, "the node took {} MiB", peak / MIB);
+        assert!(peak < HALF_SENT_BOUND, "the node took {} MiB", peak / MIB);
         let mut refused = 0;
         for call in calls {
             // A call that was granted memory is still waiting, since it times out only after more

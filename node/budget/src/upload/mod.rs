@@ -83,6 +83,7 @@ pub struct Upload {
     memory: Option<Permit>,
     /// The allowance of its connection, which replaces `memory`; see [`Interleaving`].
     allowance: Option<Arc<Permit>>,
+    prefers_spool: bool,
     spooled: Option<Spooled>,
     /// When the sender will have fallen too far behind the minimum rate.
     deadline: Instant,
@@ -123,6 +124,7 @@ impl UploadShare {
             buffer: Vec::new(),
             memory: None,
             allowance: None,
+            prefers_spool: false,
             spooled: None,
             deadline: Instant::now() + LAG_MAX,
         }
@@ -130,6 +132,12 @@ impl UploadShare {
 }
 
 impl Upload {
+    /// Takes memory only if the spool has no space. This suits a caller whose own memory for
+    /// incomplete messages is used up already.
+    pub fn prefer_spool(&mut self) {
+        self.prefers_spool = true;
+    }
+
     /// The bytes that have arrived.
     pub fn received(&self) -> usize {
         self.spooled_bytes() + self.buffer.len()
@@ -259,7 +267,7 @@ impl Upload {
         if self.allowance.is_some() || self.memory.as_ref().is_some_and(|it| it.bytes >= needed) {
             return true;
         }
-        if self.spooled.is_some() {
+        if self.prefers_spool || self.spooled.is_some() {
             return false;
         }
         let capacity = match self.size {

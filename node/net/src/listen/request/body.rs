@@ -221,6 +221,9 @@ impl BudgetedBody {
                 .flatten()
                 .ok_or_else(|| refuse(UploadError::Full))?;
             let mut upload = budgets.begin_upload(&owner, Size::Exactly(first.len() + missing));
+            if length > SHORT_BYTES_MAX {
+                upload.prefer_spool();
+            }
             append_in_time(&mut upload, &first).await.map_err(refuse)?;
             drop(first);
             let mut rest = Bytes::new();
