@@ -2,7 +2,6 @@
 
 import itertools
 import random
-import socket
 import struct
 import threading
 import time
@@ -13,13 +12,11 @@ import pytest
 from conformance.harness.common import PATIENCE, until
 from conformance.harness.queue import Queue
 from pika.exceptions import ConnectionClosedByBroker
-from pika.spec import Queue as QueueMethods
 
 from harness.broker import running
-from harness.client import Client, unique
+from harness.client import Client
 from harness.mqtt import Mqtt, letters
-from harness.mqtt_packets import PUBCOMP, PUBLISH, PUBREC, PUBREL, Message, encode_connect, publish_head
-from harness.wire import Wire, method
+from harness.mqtt_packets import PUBCOMP, PUBLISH, PUBREC, PUBREL, Message
 
 KEPT = {"clean": False, "session_expiry": 3600}
 
@@ -131,52 +128,6 @@ def test_messages_and_wills_happen_once_while_nodes_die(kills):
             client.disconnect()
         assert Counter(wills.values()) == Counter(dead)
         print(writer.sent, "messages")
-
-
-@pytest.mark.parametrize("is_closed", [False, True])
-def test_a_connect_that_waited_on_a_frozen_node_does_not_clean_a_newer_session(trio, mqtt, is_closed):
-    leader, name = trio.leader(), unique().replace(".", "-")
-    frozen = next(node for node in trio.nodes if node is not leader)
-    frozen.pause()
-    with socket.create_connection(("127.0.0.1", frozen.mqtt_port), PATIENCE) as old:
-        try:
-            old.sendall(encode_connect(name, 5))
-            if is_closed:
-                old.shutdown(socket.SHUT_WR)
-            # A shorter pause is not noticed, and no client gives up that soon.
-            time.sleep(3)
-            device = mqtt(name, leader, **KEPT)
-            device.subscribe(name)
-            device.disconnect()
-            mqtt(via=leader).publish(name, b"a")
-        finally:
-            frozen.resume()
-        answer = old.recv(4)
-    assert not answer or answer[3] >= 0x80
-    assert letters(mqtt(name, leader, **KEPT).receive()) == "a"
-
-
-def test_a_retained_message_behind_a_connect_that_waited_is_not_stored(trio):
-    leader = trio.leader()
-    with trio.without_quorum(leader), socket.create_connection(("127.0.0.1", leader.mqtt_port), 20) as old:
-        message = Message(unique(), b"old", retain=True)
-        old.sendall(encode_connect(unique(), 5) + publish_head(5, message) + message.payload)
-        assert old.recv(4) == b""
-    trio.heal()
-
-
-def test_a_deletion_whose_client_has_left_is_not_carried_out_after_an_outage(trio):
-    leader = trio.leader()
-    with closing(Client(leader.port)) as client, closing(Wire(leader.port)) as wire:
-        queue, old = client.queue(), wire.open().socket
-        with trio.without_quorum(leader):
-            # The leader accepts no more writes by then.
-            time.sleep(2)
-            old.sendall(method(QueueMethods.Delete(queue=queue)))
-            old.shutdown(socket.SHUT_WR)
-            assert old.recv(1) == b""
-        trio.heal()
-        assert client.exists(queue)
 
 
 @pytest.mark.full

@@ -39,8 +39,30 @@ struct State {
     total: usize,
     used: usize,
     held: BTreeMap<Arc<str>, usize>,
-    waiting: BTreeMap<Arc<str>, VecDeque<Waiter>>,
+    waiting: BTreeMap<Arc<str>, Queue>,
     last_waiter: u64,
+    /// See [`Budget::alternating`].
+    alternates: bool,
+}
+
+/// The waiting requests of one owner, oldest first.
+#[derive(Default)]
+struct Queue {
+    waiters: VecDeque<Waiter>,
+    is_newest_next: bool,
+}
+
+impl Queue {
+    fn next(&self) -> Option<&Waiter> {
+        match self.is_newest_next {
+            true => self.waiters.back(),
+            false => self.waiters.front(),
+        }
+    }
+
+    fn index_of(&self, id: u64) -> Option<usize> {
+        self.waiters.binary_search_by_key(&id, |it| it.id).ok()
+    }
 }
 
 struct Waiter {
@@ -66,6 +88,14 @@ impl Budget {
             total: bytes,
             ..State::default()
         })))
+    }
+
+    /// Like [`Self::new`], but serves an owner's oldest and newest requests in turn. A new request
+    /// then need not wait for a long queue of stalled ones, and none waits forever.
+    fn alternating(bytes: usize) -> Self {
+        let budget = Self::new(bytes);
+        budget.0.lock().alternates = true;
+        budget
     }
 
     /// The named owner's access to the budget.
@@ -117,8 +147,8 @@ impl State {
     fn wake(&self) {
         for (owner, queue) in &self.waiting {
             queue
-                .front()
-                .filter(|first| self.fits(owner, first.bytes))
+                .next()
+                .filter(|next| self.fits(owner, next.bytes))
                 .inspect(|it| it.waker.wake_by_ref());
         }
     }
@@ -142,13 +172,16 @@ impl Share {
         poll_fn(|cx| {
             let mut state = self.budget.0.lock();
             let fits = state.fits(&self.owner, bytes);
+            let alternates = state.alternates;
             let Some(queue) = state.waiting.get_mut(&self.owner) else {
                 return Poll::Pending;
             };
-            match queue.binary_search_by_key(&place.1, |waiter| waiter.id) {
-                Ok(0) if fits => return Poll::Ready(state.take(self, bytes)),
-                Ok(at) => queue[at].waker.clone_from(cx.waker()),
-                Err(_) => {}
+            if fits && queue.next().is_some_and(|next| next.id == place.1) {
+                queue.is_newest_next ^= alternates;
+                return Poll::Ready(state.take(self, bytes));
+            }
+            if let Some(at) = queue.index_of(place.1) {
+                queue.waiters[at].waker.clone_from(cx.waker());
             }
             Poll::Pending
         })
@@ -164,6 +197,7 @@ impl Share {
             .waiting
             .entry(Arc::clone(&self.owner))
             .or_default()
+            .waiters
             .push_back(Waiter { id, bytes, waker });
         Place(self, id)
     }
@@ -206,10 +240,10 @@ impl Drop for Place<'_> {
         let Some(queue) = state.waiting.get_mut(&share.owner) else {
             return;
         };
-        if let Ok(at) = queue.binary_search_by_key(&id, |waiter| waiter.id) {
-            queue.remove(at);
+        if let Some(at) = queue.index_of(id) {
+            queue.waiters.remove(at);
         }
-        if queue.is_empty() {
+        if queue.waiters.is_empty() {
             state.waiting.remove(&share.owner);
         }
         state.wake();

@@ -1,6 +1,7 @@
 //! The transport trait for peer and client connections: TCP in production, a simulated network in
 //! tests.
 
+mod arrival;
 mod reserved;
 
 use std::any::Any;
@@ -12,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tonic::transport::server::Connected;
 
+pub use arrival::Arrival;
 pub use reserved::Reserved;
 
 /// A connection. It can be downcast to a transport's concrete type for more details.
@@ -35,6 +37,11 @@ pub trait Transport: Send + Sync + 'static {
 pub trait Listener: Send + 'static {
     /// The next connection.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>>;
+
+    /// Like [`Self::accept`], and also returns when the connection arrived.
+    fn accept_with_arrival(&mut self) -> BoxFuture<'_, io::Result<(BoxedIo, Arrival)>> {
+        Box::pin(async move { Ok((self.accept().await?, Arrival::now())) })
+    }
 
     /// The address that the listener is bound to.
     fn local_addr(&self) -> io::Result<SocketAddr>;
@@ -86,10 +93,15 @@ async fn bind(addr: String) -> io::Result<TcpListener> {
 
 impl Listener for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
+        Box::pin(async move { Ok(self.accept_with_arrival().await?.0) })
+    }
+
+    fn accept_with_arrival(&mut self) -> BoxFuture<'_, io::Result<(BoxedIo, Arrival)>> {
         Box::pin(async move {
             let (stream, _) = TcpListener::accept(self).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as BoxedIo)
+            let arrival = Arrival::of(&stream);
+            Ok((Box::new(stream) as BoxedIo, arrival))
         })
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use quorate_raft::transport::{BoxedIo, Listener, Transport};
+use quorate_raft::transport::{Arrival, BoxedIo, Listener, Transport};
 use quorate_tls::{Acceptor, Connector, HTTP_1, HTTP_2, names};
 use tokio::time::Instant;
 
@@ -166,7 +166,7 @@ impl Transport for MutualTls {
     }
 }
 
-type HandshakeResult = (u64, io::Result<BoxedIo>);
+type HandshakeResult = (u64, Arrival, io::Result<BoxedIo>);
 
 /// A listener that yields connections after their TLS handshake. Handshakes run concurrently, so a
 /// slow one blocks no other.
@@ -196,7 +196,7 @@ impl Handshakes {
         }
     }
 
-    fn begin_handshake(&mut self, io: BoxedIo) {
+    fn begin_handshake(&mut self, (io, arrival): (BoxedIo, Arrival)) {
         if self.aborts.len() >= HANDSHAKES_MAX
             && let Some((_, oldest)) = self.aborts.pop_first()
         {
@@ -212,7 +212,7 @@ impl Handshakes {
         self.aborts.insert(number, abort);
         let aborted = |_| Err(io::Error::from(io::ErrorKind::ConnectionAborted));
         self.pending.push(Box::pin(async move {
-            (number, handshake.await.unwrap_or_else(aborted))
+            (number, arrival, handshake.await.unwrap_or_else(aborted))
         }));
     }
 
@@ -231,20 +231,24 @@ impl Handshakes {
 
 impl Listener for Handshakes {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
+        Box::pin(async move { Ok(self.accept_with_arrival().await?.0) })
+    }
+
+    fn accept_with_arrival(&mut self) -> BoxFuture<'_, io::Result<(BoxedIo, Arrival)>> {
         Box::pin(async move {
             loop {
                 // Cancel-safe: pending handshakes and unaccepted connections survive a dropped
                 // call.
                 tokio::select! {
                     biased;
-                    Some((number, result)) = self.pending.next() => {
+                    Some((number, arrival, result)) = self.pending.next() => {
                         self.aborts.remove(&number);
                         match result {
-                            Ok(io) => return Ok(io),
+                            Ok(io) => return Ok((io, arrival)),
                             Err(why) => self.report_failure(&why),
                         }
                     }
-                    io = self.listener.accept() => self.begin_handshake(io?),
+                    accepted = self.listener.accept_with_arrival() => self.begin_handshake(accepted?),
                 }
             }
         })

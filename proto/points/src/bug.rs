@@ -312,6 +312,8 @@ bugs! {
     CommitInParts = "commit-in-parts", "P6";
     /// The MQTT gateway does not store the packet ids of unfinished QoS 2 exchanges.
     PacketIdsUnstored = "packet-ids-unstored", "P6";
+    /// A delayed MQTT `CONNECT` takes the session from a newer connection.
+    LateConnectServed = "late-connect-served", "P1";
 
     // Bugs in shards, partitions and Kafka transactions.
     /// A data shard serves requests before its copy of the catalogue is as new as its node's.

@@ -18,7 +18,7 @@ pub const DRILLS: [(&str, &[&str]); 35] = [
             "dead-letter-stays",
         ],
     ),
-    ("mqtt", &["packet-ids-unstored"]),
+    ("mqtt", &["packet-ids-unstored", "late-connect-served"]),
     ("stomp", &["confirm-before-commit", "commit-in-parts"]),
     (
         "conservation",

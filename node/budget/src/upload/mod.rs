@@ -78,15 +78,22 @@ pub struct Upload {
     size: Size,
     /// The received bytes that are in memory. They follow any bytes that were spooled to disk.
     buffer: Vec<u8>,
-    /// The memory reserved for `buffer`. If `None`, `buffer` keeps less than one spool block
-    /// between calls.
-    memory: Option<Permit>,
-    /// The allowance of its connection, which replaces `memory`; see [`Interleaving`].
-    allowance: Option<Arc<Permit>>,
-    prefers_spool: bool,
+    reservation: Reservation,
     spooled: Option<Spooled>,
     /// When the sender will have fallen too far behind the minimum rate.
     deadline: Instant,
+}
+
+/// The memory that covers an upload's buffer. Without any, the buffer keeps less than one spool
+/// block between calls.
+enum Reservation {
+    /// No memory yet. The upload takes some if that is free.
+    Wanted,
+    /// No memory, unless the spool is full.
+    Spool,
+    Own(Permit),
+    /// The allowance of the connection; see [`Interleaving`].
+    Allowance(Arc<Permit>),
 }
 
 /// The state of a connection that sends several messages at once.
@@ -122,9 +129,7 @@ impl UploadShare {
             share: self.clone(),
             size,
             buffer: Vec::new(),
-            memory: None,
-            allowance: None,
-            prefers_spool: false,
+            reservation: Reservation::Wanted,
             spooled: None,
             deadline: Instant::now() + LAG_MAX,
         }
@@ -135,7 +140,7 @@ impl Upload {
     /// Takes memory only if the spool has no space. This suits a caller whose own memory for
     /// incomplete messages is used up already.
     pub fn prefer_spool(&mut self) {
-        self.prefers_spool = true;
+        self.reservation = Reservation::Spool;
     }
 
     /// The bytes that have arrived.
@@ -219,9 +224,12 @@ impl Upload {
     /// Whether the sender is too slow, and holds space that is scarce.
     pub fn is_overdue(&self) -> bool {
         let holds_scarce_space = || {
-            (self.memory.as_ref().or(self.allowance.as_deref()))
-                .is_some_and(|it| it.share.is_contended())
-                || self.spooled.is_some() && self.share.is_spool_scarce()
+            let is_contended = match &self.reservation {
+                Reservation::Wanted | Reservation::Spool => false,
+                Reservation::Own(permit) => permit.share.is_contended(),
+                Reservation::Allowance(permit) => permit.share.is_contended(),
+            };
+            is_contended || self.spooled.is_some() && self.share.is_spool_scarce()
         };
         self.deadline <= Instant::now() && holds_scarce_space()
     }
@@ -254,21 +262,23 @@ impl Upload {
         self.spooled.as_ref().map_or(0, |it| it.disk.bytes)
     }
 
-    /// A fast start earns no time for a later stall.
+    /// A fast start earns no time for a later stall. Nor is a past delay held against the sender,
+    /// since the node itself may have been paused.
     fn postpone_deadline_for(&mut self, arrived_bytes: usize) {
         let earned = Duration::from_secs(arrived_bytes as u64) / BYTES_PER_SECOND_MIN;
-        self.deadline = (self.deadline + earned).min(Instant::now() + LAG_MAX);
+        let now = Instant::now();
+        self.deadline = (self.deadline.max(now) + earned).min(now + LAG_MAX);
     }
 
     /// Tries to reserve memory for `more` bytes in the buffer, without waiting. Returns whether the
     /// bytes are covered.
     fn try_reserve_memory(&mut self, more: usize) -> bool {
         let needed = self.buffer.len() + more;
-        if self.allowance.is_some() || self.memory.as_ref().is_some_and(|it| it.bytes >= needed) {
-            return true;
-        }
-        if self.prefers_spool || self.spooled.is_some() {
-            return false;
+        match &self.reservation {
+            Reservation::Allowance(_) => return true,
+            Reservation::Own(permit) if permit.bytes >= needed => return true,
+            Reservation::Spool => return false,
+            Reservation::Wanted | Reservation::Own(_) => {}
         }
         let capacity = match self.size {
             // The caller finishes it at once, and takes its own permit.
@@ -285,7 +295,7 @@ impl Upload {
             return false;
         };
         self.buffer.reserve_exact(capacity - self.buffer.len());
-        self.memory = Some(memory);
+        self.reservation = Reservation::Own(memory);
         true
     }
 
@@ -325,10 +335,10 @@ impl Upload {
         };
         let share = self.share.clone();
         let mut memory = pin!(async {
-            match others {
-                Some(others) => self.allowance = Some(others.allowance(&share).await),
-                None => self.memory = Some(budget.acquire(rest).await),
-            }
+            self.reservation = match others {
+                Some(others) => Reservation::Allowance(others.allowance(&share).await),
+                None => Reservation::Own(budget.acquire(rest).await),
+            };
             self.buffer.reserve_exact(rest - self.buffer.len());
         });
         loop {
@@ -356,7 +366,7 @@ impl Upload {
             }
         };
         let written = self.share.spool()?.append(id, blocks).await;
-        self.memory = None;
+        self.reservation = Reservation::Spool;
         written.map_err(UploadError::Disk)
     }
 }

@@ -68,10 +68,10 @@ impl Default for Uploads {
 impl Uploads {
     pub(super) fn new(short_bytes: usize, long_bytes: usize) -> Self {
         Self(Arc::new(Space {
-            small: Budget::new(short_bytes),
-            short: Budget::new(short_bytes),
-            long: Budget::new(long_bytes),
-            allowances: Budget::new(3 * Interleaving::BYTES_MAX),
+            small: Budget::alternating(short_bytes),
+            short: Budget::alternating(short_bytes),
+            long: Budget::alternating(long_bytes),
+            allowances: Budget::alternating(3 * Interleaving::BYTES_MAX),
             disk: Budget::new(0),
             resize_at: Mutex::default(),
             spool: OnceLock::new(),

@@ -187,3 +187,35 @@ async fn a_small_message_that_arrives_at_once_needs_no_space() {
     let mut upload = share.begin(Size::Exactly(10_000));
     assert!(upload.append(&[0; 10_000]).now_or_never().is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_disk_space_a_new_upload_does_not_wait_for_all_stalled_ones() {
+    let share = Uploads::new(MIB, 3 * MIB).share("a");
+    let stall = async || {
+        let mut upload = share.begin(Size::Exactly(2 * MIB));
+        upload.append(&[0; BLOCK_BYTES]).await.unwrap();
+        let _ = upload.unless_overdue(std::future::pending::<()>()).await;
+    };
+    let began = Instant::now();
+    let honest = async {
+        sleep(CHECK_INTERVAL).await;
+        send(&share, &message(2 * MIB)).await.unwrap();
+        began.elapsed()
+    };
+    let stalled = futures::future::join_all((0..200).map(|_| stall()));
+    let (_, took) = futures::future::join(stalled, honest).await;
+    assert!(took <= LAG_MAX + 2 * RESUME_TIME, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_of_the_node_does_not_make_a_live_sender_overdue() {
+    let share = Uploads::new(MIB, 3 * MIB).share("a");
+    let mut live = stalled(&share, BLOCK_BYTES);
+    let sent = message(2 * MIB);
+    let mut waiting = pin!(send(&share, &sent));
+    assert!(poll!(&mut waiting).is_pending());
+    sleep(10 * LAG_MAX).await;
+    assert!(live.is_overdue());
+    live.append(&[0; SPOOL_READ_BYTES]).await.unwrap();
+    assert!(!live.is_overdue());
+}

@@ -10,7 +10,7 @@ use quorate_amqp::Config;
 use quorate_client::{BoxedIo, Client, ClientBuilder, Connector, SystemRandom};
 use quorate_node::config::Invalid;
 use quorate_node::{GatewayPort, Local, Node, websocket};
-use quorate_raft::transport::{self, Listener};
+use quorate_raft::transport::{self, Arrival, Listener};
 use tokio::task::JoinSet;
 
 use super::settings::{Settings, number};
@@ -143,21 +143,24 @@ impl Gateways {
         if let Some(GatewayPort { listener, node }) = node.take_amqp_port() {
             let gateway = quorate_amqp::Gateway::new(config.clone(), random.clone(), builder(node));
             let gateway = Arc::clone(all.amqp.insert(gateway.into()));
-            let serve = move |io| gateway.serve(Box::new(io));
+            let serve = move |io, _| gateway.serve(Box::new(io));
             all.accepting.spawn(accept(listener, "AMQP", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_mqtt_port() {
             let gateway = quorate_mqtt::Gateway::new(mqtt, random.clone(), builder(node));
             let gateway = Arc::clone(all.mqtt.insert(gateway.into()));
             let rules = rules(&["mqtt", "mqttv3.1"], true);
-            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
+            let serve = move |io, arrival: Arrival| {
+                let io = Box::new(websocket::detect(io, rules.clone()));
+                gateway.serve(io, arrival.established_at, arrival.backlog_wait);
+            };
             all.accepting.spawn(accept(listener, "MQTT", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_stomp_port() {
             let gateway = quorate_stomp::Gateway::new(config, random, builder(node));
             let gateway = Arc::clone(all.stomp.insert(gateway.into()));
             let rules = rules(&["v12.stomp", "v11.stomp", "v10.stomp"], false);
-            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
+            let serve = move |io, _| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
             all.accepting.spawn(accept(listener, "STOMP", serve));
         }
         all
@@ -184,11 +187,11 @@ fn builder(node: Local) -> impl Fn() -> ClientBuilder {
 async fn accept(
     mut listener: Box<dyn Listener>,
     protocol: &str,
-    serve: impl Fn(transport::BoxedIo),
+    serve: impl Fn(transport::BoxedIo, Arrival),
 ) {
     loop {
-        match listener.accept().await {
-            Ok(io) => serve(io),
+        match listener.accept_with_arrival().await {
+            Ok((io, arrival)) => serve(io, arrival),
             Err(error) => {
                 tracing::warn!(%error, protocol, "failed to accept a connection");
                 tokio::time::sleep(ACCEPT_RETRY).await;

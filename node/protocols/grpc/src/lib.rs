@@ -51,6 +51,7 @@ use quorate_proto::v1::transactions_server::TransactionsServer;
 use quorate_proto::v1::users_server::UsersServer;
 use quorate_proto::v1::workflows_server::WorkflowsServer;
 use quorate_service::budgets::connections::{ConnectionId, Share};
+use quorate_service::error::describe::Describe as _;
 use quorate_service::{Context, FIRST, Service, Target};
 use quorate_terms::limits::{FRAME_BYTES_MAX, REQUEST_BYTES_MAX};
 use tokio_stream::StreamExt as _;
@@ -184,7 +185,10 @@ impl Api {
             self.0.uploads().clone(),
             Box::new(move |credentials| {
                 let service = service.clone();
-                Box::pin(async move { service.user_name_for(&credentials).await })
+                Box::pin(async move {
+                    let name = service.user_name_for(&credentials).await;
+                    name.map_err(|error| error.describe())
+                })
             }),
             send_budget,
             |error| status::Failure::new(error).into(),

@@ -9,7 +9,7 @@ use quorate_gateway::Outbox;
 use quorate_gateway::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::GatewayState;
@@ -27,10 +27,18 @@ const LAST_READ: Duration = Duration::from_millis(20);
 /// follows it, which could replace a newer one. A younger `CONNECT` is always served, because some
 /// clients publish and close without waiting for `CONNACK`.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
+/// A `CONNECT` that follows its TCP handshake by more than this may have been delayed, so it counts
+/// as sent at the handshake. The client may have given up and connected elsewhere since then.
+const CONNECT_DELAY_MAX: Duration = Duration::from_millis(250);
 /// How long the writer keeps its buffers without output.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
 
-pub(crate) async fn serve(gateway: Arc<GatewayState>, io: BoxedIo) {
+pub(crate) async fn serve(
+    gateway: Arc<GatewayState>,
+    io: BoxedIo,
+    established_at: Instant,
+    backlog_wait: Duration,
+) {
     let (read, mut write) = tokio::io::split(io);
     let outbox = Arc::new(Outbox::default());
     let mut output = Output {
@@ -43,7 +51,13 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, io: BoxedIo) {
         let _ = write.shutdown().await;
     }));
     let mut reader = Reader::new(read);
-    let opening = Box::pin(open(&gateway, &mut reader, &mut output));
+    let opening = Box::pin(open(
+        &gateway,
+        &mut reader,
+        &mut output,
+        established_at,
+        backlog_wait,
+    ));
     match gateway.stopping.run_until_cancelled(opening).await {
         Some(Ok(opened)) => run(&gateway, &mut reader, opened).await,
         Some(Err(End::Failed(fault))) => {
@@ -65,6 +79,8 @@ async fn open(
     gateway: &Arc<GatewayState>,
     reader: &mut Reader,
     output: &mut Output,
+    established_at: Instant,
+    backlog_wait: Duration,
 ) -> Result<Box<Opened>, End> {
     let packet = timeout(HANDSHAKE_TIMEOUT, reader.read_connect_body()).await;
     let (version, connect) = decode_connect(packet.map_err(|_| End::Lost)??);
@@ -73,9 +89,16 @@ async fn open(
     if connect.keep_alive_seconds > 0 {
         reader.silence_max = Duration::from_millis(1500) * connect.keep_alive_seconds.into();
     }
-    let connected_at = gateway.pauses.earliest_arrival();
+    let read_at = Instant::now();
+    let connected_at = match read_at - established_at > CONNECT_DELAY_MAX {
+        true => established_at,
+        false => read_at,
+    };
     let abandoned = async {
-        sleep_until(connected_at + ABANDONED_AFTER).await;
+        // A timer would miss the first poll even if it is already due.
+        if backlog_wait < ABANDONED_AFTER {
+            sleep_until(read_at + (ABANDONED_AFTER - backlog_wait)).await;
+        }
         reader.wait_for_close_or_retained().await;
     };
     tokio::select! {

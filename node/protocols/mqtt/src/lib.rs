@@ -15,20 +15,20 @@ pub mod limits;
 mod message;
 mod output;
 pub mod packet;
-mod pauses;
 mod reader;
 mod session;
 mod stored;
 mod subscriptions;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use clients::Clients;
 pub use fault::Fault;
-use pauses::Pauses;
 use quorate_budget::node::SessionBudgets;
 use quorate_client::{BoxedIo, ClientBuilder, Random};
 use quorate_gateway::Admission;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The gateway's settings.
@@ -61,7 +61,6 @@ pub struct Gateway {
 struct GatewayState {
     clients: Clients,
     budgets: SessionBudgets,
-    pauses: Pauses,
     random: Arc<dyn Random>,
     stopping: CancellationToken,
 }
@@ -76,7 +75,6 @@ impl Gateway {
         let state = GatewayState {
             clients: Clients::new(Box::new(builder), config.logins_max),
             budgets: config.budgets,
-            pauses: Pauses::start(),
             random,
             stopping: CancellationToken::new(),
         };
@@ -86,15 +84,17 @@ impl Gateway {
         }
     }
 
-    /// Serves a connection in a task of its own, or refuses it at once.
-    pub fn serve(&self, io: BoxedIo) {
+    /// Serves a connection in a task of its own, or refuses it at once. The connection was
+    /// established at `established_at`, and then waited for `backlog_wait` to be accepted.
+    pub fn serve(&self, io: BoxedIo, established_at: Instant, backlog_wait: Duration) {
         let refusal = |first: &[u8], why| {
             let mut out = Vec::new();
             let fault = Fault::new(packet::Code::SERVER_BUSY, why);
             packet::Encoder::for_refusal(first).refuse_connect(&mut out, &fault);
             out
         };
-        let serve = |io| connection::serve(Arc::clone(&self.state), io);
+        let serve =
+            |io| connection::serve(Arc::clone(&self.state), io, established_at, backlog_wait);
         self.admission.admit(io, refusal, serve);
     }
 

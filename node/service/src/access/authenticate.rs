@@ -153,12 +153,15 @@ impl Service {
     }
 
     /// The name of the user with these credentials, used to pick the user's share of a budget.
-    /// Returns an empty name if there are no users, and `None` if the credentials are rejected.
-    pub async fn user_name_for(&self, credentials: &Credentials) -> Option<String> {
-        match self.authenticate(credentials, true).await.ok()? {
-            Principal::User(user) => Some(user.name.to_string()),
-            Principal::Node | Principal::Anyone => Some(String::new()),
-        }
+    /// Returns an empty name if there are no users.
+    ///
+    /// # Errors
+    /// The credentials are rejected, or cannot be checked now.
+    pub async fn user_name_for(&self, credentials: &Credentials) -> Result<String, AdmitError> {
+        Ok(match self.authenticate(credentials, true).await? {
+            Principal::User(user) => user.name.to_string(),
+            Principal::Node | Principal::Anyone => String::new(),
+        })
     }
 
     /// Whether requests may be served without credentials, as far as this node knows.

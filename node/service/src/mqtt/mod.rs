@@ -22,6 +22,7 @@ use futures::future::BoxFuture;
 use quorate_machine::command::Permission;
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
+use quorate_simpoint::{Bug, planted};
 use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, client_queue, is_client_id};
 use tokio::sync::OwnedMutexGuard;
 
@@ -131,8 +132,12 @@ impl Service {
             };
             // A client that got no answer may have connected elsewhere and carried on. Its old
             // `CONNECT` must not clean that session, nor may its old packets be stored again.
-            let is_outdated =
-                |row: &Row| row.connection != connection.number && row.connected_ms > earliest_ms;
+            let is_outdated = |row: &Row| {
+                let ended_ms = served.mqtt_sessions.ended_connected_ms(&id);
+                row.connection != connection.number
+                    && row.connected_ms.max(ended_ms) > earliest_ms
+                    && !planted(Bug::LateConnectServed)
+            };
             if !open.resume {
                 self.check_open(context, &open).await?;
                 let previous = served.mqtt_sessions.holder(&id);

@@ -146,6 +146,8 @@ impl Session {
             ..Put::default()
         };
         self.write_keys(CLIENT_PREFIXES.map(delete).into()).await?;
+        let sessions = &self.context.served()?.mqtt_sessions;
+        sessions.remember_ended(self.id(), self.row.connected_ms, self.now_ms()?);
         (self.row, self.version, self.packets) = Default::default();
         (self.copies, self.copies_version) = Default::default();
         Ok(())

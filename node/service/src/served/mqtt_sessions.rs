@@ -11,6 +11,11 @@ use tokio_util::sync::CancellationToken;
 /// A namespace and a client id.
 pub(crate) type SessionId = (String, String);
 
+/// How long an ended session is remembered. The gateway's own timeouts cover a `CONNECT` that was
+/// delayed for longer.
+const ENDED_MS: u64 = 30_000;
+const ENDED_MAX: usize = 1 << 15;
+
 #[derive(Default)]
 pub(crate) struct Sessions {
     state: Mutex<State>,
@@ -27,6 +32,9 @@ struct State {
     locks: BTreeMap<(String, String), Weak<tokio::sync::Mutex<()>>>,
     /// When `locks` reaches this size, its unused entries are removed.
     sweep_at: usize,
+    /// When the last connection of each recently ended session arrived.
+    ended: BTreeMap<SessionId, u64>,
+    ended_by_time: BTreeSet<(u64, SessionId)>,
 }
 
 /// The connection that currently holds an MQTT session through an open stream.
@@ -85,6 +93,27 @@ impl Sessions {
         is_current && holders.remove(id).is_some()
     }
 
+    /// Remembers when an ended session's last connection arrived, so that an older `CONNECT` is
+    /// still refused.
+    pub(crate) fn remember_ended(&self, id: SessionId, connected_ms: u64, now_ms: u64) {
+        let mut state = self.state.lock();
+        if let Some(before) = state.ended.insert(id.clone(), connected_ms) {
+            state.ended_by_time.remove(&(before, id.clone()));
+        }
+        state.ended_by_time.insert((connected_ms, id));
+        while let Some((oldest_ms, _)) = state.ended_by_time.first()
+            && (oldest_ms + ENDED_MS < now_ms || state.ended.len() > ENDED_MAX)
+            && let Some((_, oldest)) = state.ended_by_time.pop_first()
+        {
+            state.ended.remove(&oldest);
+        }
+    }
+
+    /// When the last connection of a recently ended session arrived; 0 if there was none.
+    pub(crate) fn ended_connected_ms(&self, id: &SessionId) -> u64 {
+        self.state.lock().ended.get(id).copied().unwrap_or(0)
+    }
+
     /// Sets or clears the time at which the session's will or expiry is next checked.
     pub(crate) fn set_deadline(&self, id: &SessionId, at_ms: Option<u64>) {
         let mut state = self.state.lock();
@@ -112,5 +141,30 @@ impl Sessions {
             }
             first => Err(first.map(|(at_ms, _)| at_ms)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ended_sessions_are_remembered_within_a_time_and_a_count() {
+        let sessions = Sessions::default();
+        let id = |number: usize| (String::new(), number.to_string());
+        sessions.remember_ended(id(0), 1, 1);
+        sessions.remember_ended(id(1), 1, 1);
+        sessions.remember_ended(id(1), 5, ENDED_MS + 2);
+        assert_eq!(
+            [0, 1].map(|it| sessions.ended_connected_ms(&id(it))),
+            [0, 5]
+        );
+        for number in 2..ENDED_MAX + 2 {
+            sessions.remember_ended(id(number), 6, 6);
+        }
+        assert_eq!(
+            [1, 2].map(|it| sessions.ended_connected_ms(&id(it))),
+            [0, 6]
+        );
     }
 }

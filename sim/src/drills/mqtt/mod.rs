@@ -20,7 +20,7 @@ use super::orders::bodies;
 use crate::disk::Loss;
 use crate::world::Seeded;
 use peer::{
-    DISCONNECT, PUBCOMP, PUBLISH_QOS_2, PUBREC, PUBREL, Peer, SUBSCRIBE, UNSUBSCRIBE,
+    CLEAN_START, DISCONNECT, PUBCOMP, PUBLISH_QOS_2, PUBREC, PUBREL, Peer, SUBSCRIBE, UNSUBSCRIBE,
     length_prefixed,
 };
 
@@ -113,7 +113,13 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>) {
                 let number = progress.wills.get();
                 let idle = format!("idle-{number}");
                 let _idle = Peer::open(&gateway, &idle, Some((WILLS, number))).await?;
+                let mut late = Peer::connect(&gateway);
+                tokio::time::sleep(ms(500)).await;
                 let mut reader = Peer::open(&gateway, "reader", None).await?;
+                late.send_connect("reader", CLEAN_START, &[]);
+                if late.next().await.is_ok_and(|(_, body)| body[1] == 0) {
+                    return Err("a delayed CONNECT has cleaned a newer session".into());
+                }
                 if number == 1 {
                     reader.send(SUBSCRIBE, &[&[0, 1], &length_prefixed(NUMBERS), &[2]]);
                     reader.next().await?;

@@ -1,9 +1,12 @@
 //! A minimal MQTT 3.1.1 client, connected to a gateway in memory.
 
+use std::time::Duration;
+
 use bytes::{Buf as _, BytesMut};
 use quorate_mqtt::Gateway;
 use quorate_mqtt::packet::FixedHeader;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::time::Instant;
 
 use crate::drills::harness::Outcome;
 
@@ -16,6 +19,7 @@ pub(super) const SUBSCRIBE: u8 = 0x82;
 pub(super) const UNSUBSCRIBE: u8 = 0xA2;
 pub(super) const DISCONNECT: u8 = 0xE0;
 const CONNECT: u8 = 0x10;
+pub(super) const CLEAN_START: u8 = 0x02;
 const HAS_WILL: u8 = 0x04;
 
 pub(super) struct Peer {
@@ -37,13 +41,7 @@ impl Peer {
         client_id: &str,
         will: Option<(&str, u64)>,
     ) -> Outcome<Self> {
-        let (io, served) = tokio::io::duplex(1 << 16);
-        gateway.serve(Box::new(served));
-        let mut peer = Self {
-            io,
-            received: BytesMut::new(),
-            unsent: Vec::new(),
-        };
+        let mut peer = Self::connect(gateway);
         let flags = if will.is_some() { HAS_WILL } else { 0 };
         let will = will.map(|(topic, number)| {
             [
@@ -52,21 +50,27 @@ impl Peer {
             ]
             .concat()
         });
-        let head = [4, flags, 0, 0];
-        let will = will.unwrap_or_default();
-        peer.send(
-            CONNECT,
-            &[
-                &length_prefixed("MQTT"),
-                &head,
-                &length_prefixed(client_id),
-                &will,
-            ],
-        );
+        peer.send_connect(client_id, flags, &will.unwrap_or_default());
         match peer.next().await?.1[..] {
             [_, 0] => Ok(peer),
             ref refusal => Err(format!("{client_id} was refused: {refusal:?}")),
         }
+    }
+
+    /// Opens a connection, and sends nothing yet.
+    pub(super) fn connect(gateway: &Gateway) -> Self {
+        let (io, served) = tokio::io::duplex(1 << 16);
+        gateway.serve(Box::new(served), Instant::now(), Duration::ZERO);
+        Self {
+            io,
+            received: BytesMut::new(),
+            unsent: Vec::new(),
+        }
+    }
+
+    pub(super) fn send_connect(&mut self, client_id: &str, flags: u8, will: &[u8]) {
+        let head = [length_prefixed("MQTT"), vec![4, flags, 0, 0]].concat();
+        self.send(CONNECT, &[&head, &length_prefixed(client_id), will]);
     }
 
     /// Buffers a packet for sending. `parts` must total less than 128 bytes, so that the length

@@ -41,14 +41,14 @@ pub(super) struct Sender {
 
 impl Sender {
     /// The name of the budget owner to charge for this sender's upload. It never equals a
-    /// namespace's name. Returns `None` if the message is large and the credentials are rejected.
-    async fn upload_owner(&self, budgets: &HalfRead, length: usize) -> Option<String> {
+    /// namespace's name. Fails if the message is large and the credentials are rejected.
+    async fn upload_owner(&self, budgets: &HalfRead, length: usize) -> Result<String, Description> {
         if length <= SHORT_BYTES_MAX {
-            return Some("(any user)".into());
+            return Ok("(any user)".into());
         }
         let header = self.authorization.as_ref().map(|it| it.as_bytes());
         let credentials = credentials::of_call(header, self.certified_user.as_deref());
-        Some(format!("user {}", (budgets.0.identify)(credentials).await?))
+        Ok(format!("user {}", (budgets.0.identify)(credentials).await?))
     }
 }
 
@@ -217,9 +217,8 @@ impl BudgetedBody {
             }
             let owner = timeout_at(deadline, sender.upload_owner(&budgets, length)).await;
             let owner = owner
-                .ok()
-                .flatten()
-                .ok_or_else(|| refuse(UploadError::Full))?;
+                .map_err(|_| refuse(UploadError::Full))?
+                .map_err(budgets.0.to_status)?;
             let mut upload = budgets.begin_upload(&owner, Size::Exactly(first.len() + missing));
             if length > SHORT_BYTES_MAX {
                 upload.prefer_spool();

@@ -47,7 +47,9 @@ fn budgets() -> HalfRead {
         LONG + 1024,
         Uploads::default(),
         Box::new(|credentials| {
-            Box::pin(async move { (credentials == Credentials::None).then(String::new) })
+            let name = (credentials == Credentials::None).then(String::new);
+            let wrong = Description::new(Reason::Unauthenticated, "wrong token");
+            Box::pin(std::future::ready(name.ok_or(wrong)))
         }),
         SendBudget::default(),
         to_status,
@@ -159,7 +161,23 @@ async fn a_large_message_with_wrong_credentials_does_not_become_an_upload() {
     let mut last_to_fit = body_with_wrong_token(&budgets);
     assert_eq!(ready_frame_sizes(&mut last_to_fit).await, [99]);
     let (took, says) = wait_for_error(&mut body_with_wrong_token(&budgets)).await;
-    assert!(took.is_zero() && says.contains("memory limit"), "{says}");
+    assert!(took.is_zero() && says == "wrong token", "{says}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_finds_no_space_is_refused_in_time() {
+    let budgets = budgets();
+    let _stalled = stall(&budgets).await;
+    // There is no spool, and these take all the memory that this user may have for uploads.
+    let mut others =
+        Vec::from_iter((0..7).map(|_| budgets.begin_upload("user ", Size::Exactly(LONG))));
+    for upload in &mut others {
+        upload.append(&[0]).await.expect("memory");
+    }
+    let mut body = budgeted_body(vec![message(LONG)[..9000].to_vec()], &budgets);
+    let (took, says) = wait_for_error(&mut body).await;
+    assert_eq!(took, super::super::BUDGET_TIMEOUT);
+    assert!(says.contains("memory limit"), "{says}");
 }
 
 /// Starts two messages that stall after 99 bytes. Together they hold all the memory that their

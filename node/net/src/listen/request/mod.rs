@@ -55,8 +55,9 @@ pub struct HalfRead(Arc<Budgets>);
 /// A callback that observes each response's headers.
 type ResponseObserver = dyn Fn(&Response<Body>) + Send + Sync;
 
-/// Authenticates credentials, and returns the user's name. Returns `None` if they are rejected.
-pub type Identify = dyn Fn(Credentials) -> BoxFuture<'static, Option<String>> + Send + Sync;
+/// Authenticates credentials, and returns the user's name.
+pub type Identify =
+    dyn Fn(Credentials) -> BoxFuture<'static, Result<String, Description>> + Send + Sync;
 
 /// A budget for small messages, and one for the others.
 struct BySize {

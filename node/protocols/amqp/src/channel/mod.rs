@@ -1,6 +1,7 @@
 //! A channel's task, which processes requests in order, sends deliveries and closes the channel.
 
 mod consumers;
+mod deletion;
 mod publisher;
 mod request;
 mod topology;
@@ -10,14 +11,14 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm, exchange, queue, tx};
+use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm, tx};
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use consumers::Consumers;
 use publisher::{Outgoing, Publisher};
 pub(crate) use request::{Command, Request};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use topology::Topology;
 use transaction::Transaction;
 
@@ -33,18 +34,6 @@ use crate::shared::ConnectionState;
 /// The response to a method, or `None` if the client asked for none.
 type Answer = Result<Option<AMQPClass>>;
 
-/// A deletion that has waited this long is dropped once its connection has ended.
-const ABANDONED_AFTER: Duration = Duration::from_secs(2);
-
-fn is_deletion(method: &AMQPClass) -> bool {
-    use {exchange::AMQPMethod as Exchange, queue::AMQPMethod as Queue};
-    matches!(
-        method,
-        AMQPClass::Queue(Queue::Delete(_) | Queue::Purge(_) | Queue::Unbind(_))
-            | AMQPClass::Exchange(Exchange::Delete(_) | Exchange::Unbind(_))
-    )
-}
-
 pub(crate) struct Channel {
     id: u16,
     shared: Arc<ConnectionState>,
@@ -56,8 +45,9 @@ pub(crate) struct Channel {
     next: Option<BoxFuture<'static, AMQPClass>>,
     /// When the wait for the latest method began.
     method_began: Instant,
-    /// Whether a method has outlasted the connection by waiting for the cluster.
-    is_abandoned: bool,
+    /// The longest stall that the requests in the inbox have waited through. Short waits do not add
+    /// up, so that a long pipeline of deletions is not refused.
+    longest_stall: Duration,
     is_close_requested: bool,
 }
 
@@ -75,7 +65,7 @@ impl Channel {
             transaction: None,
             next: None,
             method_began: Instant::now(),
-            is_abandoned: false,
+            longest_stall: Duration::ZERO,
             is_close_requested: false,
         }
     }
@@ -121,6 +111,9 @@ impl Channel {
                 shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
             let can_deliver = self.consumers.can_deliver();
             let awaits_writer = is_full || self.consumers.awaits_writer(can_deliver);
+            if self.next.is_none() && inbox.is_empty() {
+                self.longest_stall = Duration::ZERO;
+            }
             let needs_tick = self.consumers.needs_tick(can_deliver);
             tokio::select! {
                 biased;
@@ -132,7 +125,7 @@ impl Channel {
                 Some(method) = OptionFuture::from(self.next.as_mut()) => {
                     self.next = None;
                     let cause = method_ids(&method);
-                    let answer = Box::pin(self.handle_unless_abandoned(method))
+                    let answer = Box::pin(self.handle_unless_late(method))
                         .await
                         .map_err(|why| why.caused_by(cause))?;
                     answer.inspect(|answer| shared.outbox.send(self.id, answer));
@@ -155,7 +148,14 @@ impl Channel {
         }
     }
 
-    fn handle_command(&mut self, Command { request, share }: Command) -> Result {
+    fn handle_command(
+        &mut self,
+        Command {
+            request,
+            share,
+            unread_for,
+        }: Command,
+    ) -> Result {
         match request {
             Request::Publish(message, ticket) => {
                 let message = Outgoing {
@@ -182,6 +182,7 @@ impl Channel {
             }
             Request::Call(method, turn) => {
                 self.method_began = Instant::now();
+                self.longest_stall = self.longest_stall.max(unread_for);
                 let hurry = self.shared.interrupt_publish_waits();
                 self.next = Some(Box::pin(async move {
                     let _held = (share, hurry);
@@ -197,25 +198,19 @@ impl Channel {
         Ok(())
     }
 
-    /// Drops a deletion that still waits for the cluster after its client has left. The client may
-    /// have connected elsewhere, and be using the same names again.
-    async fn handle_unless_abandoned(&mut self, method: AMQPClass) -> Answer {
-        let shared = Arc::clone(&self.shared);
-        let late_at = self.method_began + ABANDONED_AFTER;
-        let was_abandoned = self.is_abandoned;
-        let abandoned = async {
-            shared.closing.cancelled().await;
-            if !was_abandoned && Instant::now() < late_at {
-                sleep_until(late_at).await;
+    async fn handle_unless_late(&mut self, method: AMQPClass) -> Answer {
+        let deadline = deletion::is_deletion(&method).then(|| {
+            let delay = self.longest_stall.max(self.method_began.elapsed());
+            (delay, self.shared.closing.clone())
+        });
+        let handle = self.handle_method(method);
+        let answer = match deadline {
+            Some((delay, closing)) => {
+                deletion::unless_late(delay, &closing, Box::pin(handle)).await
             }
+            None => handle.await,
         };
-        let may_drop = is_deletion(&method);
-        let answer = tokio::select! {
-            biased;
-            () = abandoned, if may_drop => Ok(None),
-            answer = self.handle_method(method) => answer,
-        };
-        self.is_abandoned |= shared.closing.is_cancelled() && late_at <= Instant::now();
+        self.longest_stall = self.longest_stall.max(self.method_began.elapsed());
         answer
     }
 

@@ -1,6 +1,7 @@
 //! The requests that a channel's task processes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel};
 use futures::future::BoxFuture;
@@ -14,6 +15,8 @@ pub(crate) struct Command {
     pub(crate) request: Request,
     /// The request's permit from the connection's memory budget for unprocessed requests.
     pub(crate) share: OwnedSemaphorePermit,
+    /// For a method, how long it may have waited in the socket while nothing was read.
+    pub(crate) unread_for: Duration,
 }
 
 pub(crate) enum Request {

@@ -26,7 +26,7 @@ use crate::limits::{
 };
 use crate::login::{Credentials, Logins};
 use crate::method;
-use crate::shared::{Barrier, ConnectionState};
+use crate::shared::{Barrier, ConnectionState, PAUSE_MIN};
 use crate::wire::frame::Frame;
 
 /// A pause in reading of at least this length extends the deadlines of partly received messages.
@@ -45,6 +45,8 @@ pub(super) struct Dispatcher {
     /// When to check next whether a partly received message is overdue.
     upload_check_at: Instant,
     interleaving: Interleaving,
+    /// When the latest long wait for space in the inbox began and ended.
+    inbox_wait: Option<(Instant, Instant)>,
     pub(super) barrier: Barrier,
 }
 
@@ -73,6 +75,7 @@ impl Dispatcher {
         let inbox_bytes = Arc::new(Semaphore::new(INBOX_BYTES as usize));
         Self {
             shared,
+            inbox_wait: None,
             credentials,
             channel_max,
             channels,
@@ -324,6 +327,13 @@ impl Dispatcher {
         Ok(None)
     }
 
+    /// How long reading has just been paused, by a frozen process or a full inbox.
+    fn recent_read_pause(&self) -> Duration {
+        let recent = (self.inbox_wait).filter(|(_, ended)| ended.elapsed() < PAUSE_MIN);
+        let inbox_wait = recent.map_or(Duration::ZERO, |(began, ended)| ended - began);
+        inbox_wait.max(self.shared.process.pauses.recent())
+    }
+
     pub(super) async fn send_to_channel(
         &mut self,
         id: u16,
@@ -342,16 +352,29 @@ impl Dispatcher {
                 let has_consumers = self.shared.consumers.available_permits() < CONSUMERS_MAX;
                 let has_more = has_consumers || self.channels.len() > 1;
                 let _hurry = has_more.then(|| self.shared.interrupt_publish_waits());
-                tokio::select! {
+                let began = Instant::now();
+                let share = tokio::select! {
                     biased;
                     Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,
                     () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
+                };
+                if began.elapsed() > PAUSE_MIN {
+                    self.inbox_wait = Some((began, Instant::now()));
                 }
+                share
             }
         };
         let is_last = matches!(request, Request::Close | Request::CloseOk);
         if let Some(open) = self.channels.get(&id) {
-            let _ = open.inbox.send(Command { request, share });
+            let unread_for = match request {
+                Request::Call(..) => self.recent_read_pause(),
+                _ => Duration::ZERO,
+            };
+            let _ = open.inbox.send(Command {
+                request,
+                share,
+                unread_for,
+            });
         }
         if is_last {
             self.channels.remove(&id);

@@ -2,6 +2,7 @@
 
 mod barrier;
 mod outbox;
+mod pauses;
 mod process;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use barrier::{Barrier, Ticket};
 pub use outbox::Encoder;
 pub(crate) use outbox::Outbox;
+pub(crate) use pauses::{PAUSE_MIN, Pauses};
 pub(crate) use process::Process;
 
 use crate::connection::GatewayState;

@@ -1,4 +1,4 @@
-//! Notices when the process was frozen, since a `CONNECT` may have waited in its socket meanwhile.
+//! Notices when the process was frozen, since a request may have waited in its socket meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 const TICK: Duration = Duration::from_millis(500);
-/// A gap this long between timer ticks means that the process was paused. Packets read within this
+/// A gap this long between timer ticks means that the process was paused. Requests read within this
 /// time after a pause may have arrived during the pause.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Pauses {
     ticks: Arc<Mutex<Ticks>>,
@@ -55,14 +55,14 @@ impl Pauses {
         }
     }
 
-    /// The earliest time at which a packet that was just read may have arrived.
-    pub(crate) fn earliest_arrival(&self) -> Instant {
+    /// How long a pause may have delayed a request that was just read.
+    pub(crate) fn recent(&self) -> Duration {
         let mut ticks = self.ticks.lock();
         let now = Instant::now();
         ticks.record(now);
         match ticks.pause {
-            Some((began, ended)) if now - ended < PAUSE_MIN => began,
-            _ => now,
+            Some((began, ended)) if now - ended < PAUSE_MIN => ended - began,
+            _ => Duration::ZERO,
         }
     }
 }

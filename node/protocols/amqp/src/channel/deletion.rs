@@ -1,0 +1,55 @@
+//! Gives deletions a deadline. A client that gets no answer may connect elsewhere and use the same
+//! names again, and a late deletion would then remove its newer messages.
+
+use std::time::Duration;
+
+use amq_protocol::protocol::{AMQPClass, exchange, queue};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::exception::{Exception, PRECONDITION_FAILED};
+
+/// The longest delay of a deletion. It allows for an election.
+const DELAY_MAX: Duration = Duration::from_secs(3);
+/// The longest delay once the connection has ended. Some clients close without waiting.
+const DELAY_MAX_AFTER_CLOSE: Duration = Duration::from_secs(1);
+/// The time for the reader to reach an end of input that follows the deletion.
+const READ_AHEAD: Duration = Duration::from_millis(50);
+
+pub(super) fn is_deletion(method: &AMQPClass) -> bool {
+    use {exchange::AMQPMethod as Exchange, queue::AMQPMethod as Queue};
+    matches!(
+        method,
+        AMQPClass::Queue(Queue::Delete(_) | Queue::Purge(_) | Queue::Unbind(_))
+            | AMQPClass::Exchange(Exchange::Delete(_) | Exchange::Unbind(_))
+    )
+}
+
+/// Runs a deletion that has already been delayed by `delay`, unless it becomes too late first.
+pub(super) async fn unless_late<T>(
+    delay: Duration,
+    closing: &CancellationToken,
+    deletion: impl Future<Output = Result<T, Exception>>,
+) -> Result<T, Exception> {
+    // A timer would miss the first poll even if it is already due.
+    let exceeds = async |limit: Duration| {
+        if delay < limit {
+            sleep(limit - delay).await;
+        }
+    };
+    let run = async {
+        if delay >= DELAY_MAX_AFTER_CLOSE {
+            sleep(READ_AHEAD).await;
+        }
+        deletion.await
+    };
+    tokio::select! {
+        biased;
+        () = exceeds(DELAY_MAX) => {}
+        _ = futures::future::join(exceeds(DELAY_MAX_AFTER_CLOSE), closing.cancelled()) => {}
+        result = run => return result,
+    }
+    Err(PRECONDITION_FAILED.with(
+        "the cluster did not confirm the deletion in time, and it may not have happened; repeat it",
+    ))
+}
