@@ -70,7 +70,7 @@ impl Service {
 
     /// Admits a call that clients repeat in the background, to check a leader or count partitions.
     /// Such calls are exempt from the user's rate limit. Otherwise idle clients would use up the
-    /// limit, and take the throttling for a failure.
+    /// limit, and mistake a throttled call for a failure.
     ///
     /// # Errors
     /// See [`AdmitError`].
@@ -138,7 +138,7 @@ impl Service {
             if context.is_legacy && !context.owner().is_empty() {
                 self.0.legacy_clients.record(context.stored_namespace());
             }
-            self.check_version(&context).await?;
+            self.check_partition_support(&context).await?;
             if is_rate_limited {
                 self.throttle_request(&context).await?;
             }
@@ -162,7 +162,7 @@ impl Service {
             return Err(Unavailable::WrongShard(right).into());
         }
         let context = first.in_namespace(&or_default(namespace));
-        self.check_version(&context).await?;
+        self.check_partition_support(&context).await?;
         self.throttle_request(&context).await?;
         Ok(context)
     }
@@ -204,7 +204,7 @@ impl Service {
     /// Rejects a request that names a partition while the shard's format version does not support
     /// partitions. Replicas would diverge on such an entry: older nodes would refuse it, and newer
     /// ones apply it.
-    async fn check_version(&self, context: &Context) -> Result<(), AdmitError> {
+    async fn check_partition_support(&self, context: &Context) -> Result<(), AdmitError> {
         let Some(served) = context
             .served()
             .ok()

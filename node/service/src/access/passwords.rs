@@ -35,8 +35,8 @@ pub struct Passwords {
     random_bytes: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     running: Semaphore,
     waiting: Semaphore,
-    /// Caches the verification of each password that was once correct. The value is the stored hash
-    /// that the password was last checked against, and whether it matched.
+    /// Caches the result for each password that was once correct. Each value holds the user's
+    /// password hash at the last check, and whether the password matched that hash.
     cache: Mutex<BTreeMap<CacheKey, (Option<String>, bool)>>,
     key: [u8; 16],
 }

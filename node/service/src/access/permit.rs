@@ -102,7 +102,8 @@ impl Principal {
         self.permit(namespace, Need::To(permission, subject))
     }
 
-    /// Checks a permission on an exchange. For `amq.topic`, a grant that covers `key` suffices.
+    /// Checks a permission on an exchange. For `amq.topic`, a topic grant that covers the routing
+    /// key `key` also suffices.
     pub(crate) fn permit_exchange(
         &self,
         namespace: &str,
@@ -311,9 +312,9 @@ impl Principal {
                 self.permit_on(namespace, Permission::Publish, Subject::Queue(&join.queue))?;
             }
         }
-        // A transaction that uses a producer session needs `publish`. It takes the session's next
-        // sequence number, so the next transaction of the session's owner would look like a
-        // duplicate.
+        // A transaction that uses a producer session needs `publish`, because it takes the
+        // session's next sequence number. Without this check, any user could take that number, and
+        // the session owner's next transaction would look like a duplicate.
         match transaction.producer {
             0 => Ok(()),
             _ => self.permit_on(namespace, Permission::Publish, Subject::Some),

@@ -59,7 +59,7 @@ impl Service {
             }
             .into());
         }
-        check_size(&change)?;
+        check_permission_count(&change)?;
         let mut user = User {
             password: self.hash_password(&name, change.password).await?,
             ..User::default()
@@ -100,7 +100,7 @@ impl Service {
         name: &str,
         change: Change,
     ) -> Result<(), CommandError> {
-        check_size(&change)?;
+        check_permission_count(&change)?;
         let Change {
             password,
             grant: more,
@@ -413,8 +413,8 @@ impl Service {
         }
     }
 
-    /// Waits until a change to a user has reached the other nodes. If the change revokes access,
-    /// waits until every data shard has it.
+    /// Waits until a change to a user has reached the other nodes, and returns the change's result,
+    /// `done`. If the change revokes access, waits until every data shard has the change.
     pub(crate) async fn await_propagation(
         &self,
         context: &Context,
@@ -478,7 +478,7 @@ fn is_same_resource(a: &Grant, b: &Grant) -> bool {
 
 /// Limits the number of permissions in a change, because merging grants takes quadratic time. The
 /// limit still lets a caller list each permission of a grant separately.
-fn check_size(change: &Change) -> Result<(), Refusal> {
+fn check_permission_count(change: &Change) -> Result<(), Refusal> {
     let count: usize = change
         .grant
         .iter()

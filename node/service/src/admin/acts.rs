@@ -29,8 +29,8 @@ impl Service {
     }
 
     /// Writes an audit record for an action that is not a state machine command. The action has
-    /// already happened, so a failure here is only logged. A `subject` longer than any valid name
-    /// is not recorded, just as invalid commands are not audited.
+    /// already happened, so a failure here is only logged. Writes no record if `subject` is longer
+    /// than any valid name, just as invalid commands are not audited.
     pub(crate) async fn record_audit(
         &self,
         context: &Context,

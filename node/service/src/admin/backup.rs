@@ -50,7 +50,7 @@ impl Service {
         Ok(self.stream_backup(|pieces| async move {
             let _turn = turn;
             service
-                .send_all(&context, Throttle::new(bytes_per_second), &pieces)
+                .send_cluster_backup(&context, Throttle::new(bytes_per_second), &pieces)
                 .await
         }))
     }
@@ -63,8 +63,8 @@ impl Service {
         let stopping = self.0.stopping.clone();
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
-            // Reserve a channel slot, so that an error can always be sent. A client takes a stream
-            // that ends without an error for a complete backup.
+            // Reserve a channel slot, so that an error can always be sent. If the stream ended
+            // without the error, the client would assume that the backup is complete.
             let Ok(error_slot) = pieces.try_reserve() else {
                 return;
             };
@@ -81,7 +81,7 @@ impl Service {
         ReceiverStream::new(taken)
     }
 
-    async fn send_all(
+    async fn send_cluster_backup(
         &self,
         context: &Context,
         mut throttle: Throttle,
@@ -181,8 +181,8 @@ async fn send(
 }
 
 /// Returns when the node needs the disk space that a running backup pins. If space was already
-/// short when the backup started, this waits until a write blocks. The operator may need that
-/// backup for recovery.
+/// short when the backup started, this returns only once a write blocks, because the operator may
+/// need the backup to recover from the shortage.
 async fn await_space_needed(shard: &Shard) {
     let log = shard.replica.log();
     let state = shard.state();

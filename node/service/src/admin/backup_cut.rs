@@ -144,7 +144,7 @@ impl Service {
         Ok(self.stream_backup(|pieces| async move {
             let opened = timeout(
                 PAUSE_MAX,
-                open_paused(&served, cluster_id, &mut steps, &pieces),
+                pause_relays_and_open_snapshot(&served, cluster_id, &mut steps, &pieces),
             )
             .await;
             let backup = opened.map_err(|_| Unavailable::ShardDown(id))??;
@@ -158,7 +158,7 @@ impl Service {
     }
 }
 
-async fn open_paused(
+async fn pause_relays_and_open_snapshot(
     served: &Served,
     cluster_id: [u8; 16],
     steps: &mut (impl Stream<Item = bool> + Unpin),
@@ -198,6 +198,8 @@ async fn open_paused(
     }
 }
 
+/// Whether a split has moved namespaces out of this shard, while the shard's layout still shows
+/// that split as under way.
 fn has_unpublished_release(shard: &Shard) -> Result<bool, QueryError> {
     let state = shard.state().read();
     let outcome = split::outcome(&state)?;

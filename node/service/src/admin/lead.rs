@@ -29,9 +29,11 @@ impl Service {
         }
     }
 
-    /// Transfers leadership to the member `to`, and returns the leader's name. An empty `to`
-    /// chooses the member with the longest log among those with healthy disks. With an empty `to`,
-    /// nothing happens if `instead_of` no longer leads, so a retry does not transfer twice.
+    /// Transfers leadership to the member `to`, and returns the leader's name. If `to` is empty,
+    /// chooses the member with the longest log among those with healthy disks.
+    ///
+    /// `instead_of` optionally names the leader that the caller wants to replace. If `to` is empty
+    /// and that node no longer leads, nothing happens, so a retry does not transfer twice.
     ///
     /// # Errors
     /// See [`LeadError`]. Only the leader can do this.

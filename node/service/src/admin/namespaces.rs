@@ -139,15 +139,15 @@ impl Service {
             result,
             Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
         );
-        if result.is_ok() || is_conflict && self.has_quotas(context, name, quotas)? {
+        if result.is_ok() || is_conflict && self.already_has_quotas(context, name, quotas)? {
             self.update_or_delete_partitions(context, name, Some(quotas))
                 .await?;
         }
         result
     }
 
-    /// Refuses to change a namespace while a split moves one of its partitions. That partition
-    /// would reject the change after the others had already made it.
+    /// Refuses to change a namespace while a split moves one of its partitions. The moving
+    /// partition would reject the change after the other partitions had already applied it.
     fn refuse_while_moving(&self, context: &Context, name: &str) -> Result<(), CommandError> {
         let layout = read::layout(&self.shard(context)?.state().read())?;
         let mut moving = layout.open_split().into_iter().flat_map(|it| it.names());
@@ -158,7 +158,7 @@ impl Service {
         Ok(())
     }
 
-    fn has_quotas(
+    fn already_has_quotas(
         &self,
         context: &Context,
         name: &str,
@@ -233,6 +233,8 @@ impl Service {
         Ok(())
     }
 
+    /// Sets a namespace's quotas, or deletes the namespace if `quotas` is `None`. `given` is the
+    /// expected revision; 0 means any.
     async fn put_namespace(
         &self,
         context: &Context,

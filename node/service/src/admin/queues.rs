@@ -154,8 +154,8 @@ impl Service {
         self.query(context, [Need::Any(name)], lookup).await
     }
 
-    /// Warnings about a queue's forward rules and routes, and the queues that forward to it and are
-    /// visible to the caller.
+    /// Returns two lists: warnings about a queue's forward rules and routes, and the queues that
+    /// forward to this queue. The second list has only queues that the caller may see.
     ///
     /// # Errors
     /// See [`QueryError`].

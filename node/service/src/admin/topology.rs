@@ -1,4 +1,5 @@
-//! Manages exchanges, bindings and queues with options.
+//! Manages exchanges and bindings. Also manages queues that have options, such as auto-delete or
+//! expiry.
 //!
 //! Changes fail with [`CommandError`], and reads with [`QueryError`].
 

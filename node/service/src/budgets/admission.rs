@@ -150,8 +150,8 @@ impl Admission {
 
     /// Fails while the leader or too many voters lack disk space for new data. In-flight bytes
     /// count as used, plus 25% for page overhead. A leader that is low on disk space hands over
-    /// leadership. Meanwhile it may use half of its disk reserve, to avoid rejecting writes that
-    /// the next leader would accept.
+    /// leadership. Until then, the leader may use half of its disk reserve, to avoid rejecting
+    /// writes that the next leader would accept.
     pub fn check_space(&self, node: &str, room: FreeSpace) -> Result<(), NoSpace> {
         if let Some(why) = self
             .voters

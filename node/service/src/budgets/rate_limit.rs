@@ -24,11 +24,11 @@ const CLASSES: [(Duration, u32); 4] = [
 ];
 /// How often a namespace's quota is read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// The rate limit debt above which a publisher that sends first and pauses afterwards is refused.
-/// The limit is high because some clients do not retry.
+/// Some publishers send first and pause afterwards. Such a publisher is refused once the rate limit
+/// debt exceeds this. The limit is high because some clients do not retry.
 const DEBT_MAX: Duration = Duration::from_secs(3600);
-/// The debt limit for very large requests, in place of `DEBT_MAX`. It applies if a request takes
-/// longer at the allowed rate than its publisher can be paused.
+/// Replaces `DEBT_MAX` for a very large request: one whose cost (its time at the allowed rate)
+/// exceeds the longest pause that its publisher can be given.
 const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
 /// Scales the pause of a publisher that sends first and pauses afterwards. Each `PRICE_STEP` of
 /// rate limit debt lengthens the pause by the request's cost (its time at the allowed rate).
@@ -221,8 +221,8 @@ impl RateLimiter {
     /// long it must pause.
     ///
     /// # Errors
-    /// Returns the debt from earlier messages, if it has exceeded its limit despite pauses of up to
-    /// `pause_max`.
+    /// Returns the rate limit debt if it is too high. The debt can grow because no pause is longer
+    /// than `pause_max`.
     pub fn publish_ahead(
         &self,
         namespace: &str,

@@ -315,7 +315,7 @@ mod tests {
 
     const LONG: usize = 16 * 1024 * 1024;
 
-    fn all(send_budget: &SendBudget, bytes: usize) -> Vec<Permit> {
+    fn exhaust(send_budget: &SendBudget, bytes: usize) -> Vec<Permit> {
         std::iter::from_fn(|| send_budget.try_acquire("shop", bytes).ok()).collect()
     }
 
@@ -326,9 +326,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn small_and_large_unread_responses_have_separate_memory_budgets() {
         let send_budget = SendBudget::default();
-        let long = all(&send_budget, LONG);
+        let long = exhaust(&send_budget, LONG);
         assert_eq!(long.len(), 4);
-        let short = all(&send_budget, 1);
+        let short = exhaust(&send_budget, 1);
         assert_eq!(short.len() * LEAST_BYTES, SHORT_BUDGET_BYTES / 4 * 3);
         assert!(
             send_budget.try_acquire("bank", LONG).is_ok()
@@ -344,7 +344,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn budget_is_stuck_while_no_waiting_response_gets_memory() {
         let send_budget = SendBudget::default();
-        let held = all(&send_budget, LONG);
+        let held = exhaust(&send_budget, LONG);
         let mut next = std::pin::pin!(send_budget.acquire("shop", LONG));
         for is_stuck in [false, false, false, true] {
             assert!(waits(next.as_mut()).await);
@@ -358,7 +358,7 @@ mod tests {
     async fn response_waiting_for_memory_budget_holds_no_data() {
         let send_budget = SendBudget::default();
         let (sender, mut ready) = Ready::new(1);
-        let mut permits = all(&send_budget, LONG);
+        let mut permits = exhaust(&send_budget, LONG);
         sender.send(((), permits.pop())).await.expect("it is open");
         let made = RefCell::new(Vec::new());
         let make = || {
@@ -402,7 +402,7 @@ mod tests {
         tokio::time::advance(100 * WAIT_TIMEOUT).await;
         slow.0.handed();
         let gone = |of: &(Taker, Arc<AtomicBool>)| of.1.load(Ordering::Relaxed);
-        let mut permits = all(&send_budget, LONG);
+        let mut permits = exhaust(&send_budget, LONG);
         assert!(gone(&idle) && !gone(&slow) && !gone(&done));
         let mut waits = std::pin::pin!(send_budget.acquire("shop", LONG));
         assert!(
