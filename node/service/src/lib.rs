@@ -285,6 +285,7 @@ impl Service {
         typed_reply::<C>(self.propose_any(context, command, Some(permit)).await?)
     }
 
+    /// Proposes a checked command and returns its untyped reply. Acquires a permit if given none.
     fn propose_any<'a>(
         &'a self,
         context: &'a Context,

@@ -171,8 +171,8 @@ impl MemberPoller {
             return Err("its recovery is not recorded yet".into());
         }
         if other.data_loss_epoch <= own.data_loss_epoch {
-            // This replica holds data that the other member lacks if the other member missed this
-            // replica's forced recovery, or if each had a separate recovery.
+            // This replica holds data that the other member lacks in two cases: the other member
+            // missed this replica's forced recovery, or each had a separate recovery.
             let members = parts.replica.membership().members;
             let is_fellow = members
                 .iter()

@@ -30,8 +30,9 @@ struct Round {
 }
 
 impl Rounds {
-    /// Returns the first learner that has caught up. An unreachable learner does not block the
-    /// others. `last` is the last log index, and `matched` gives a learner's match index.
+    /// Returns the first of the learners in `new` that has caught up. An unreachable learner does
+    /// not block the others. `last` is the last log index, and `matched` gives a learner's match
+    /// index.
     fn find_caught_up(
         &mut self,
         now: Instant,

@@ -32,7 +32,7 @@ impl Parts {
         let skips_check = planted(Bug::RaisedTooEarly) || planted(Bug::UnreadableSkipped);
         let to = match skips_check {
             true => to.max(self.me.versions.highest()),
-            false => self.check_versions(to, &membership).await?,
+            false => self.agree_on_version(to, &membership).await?,
         };
         let active = self.replica.active_version();
         if to <= active {
@@ -60,7 +60,7 @@ impl Parts {
     }
 
     /// Asks every member and data node which versions it reads. Returns the version to raise to.
-    async fn check_versions(&self, to: u32, membership: &Membership) -> Result<u32, RaiseError> {
+    async fn agree_on_version(&self, to: u32, membership: &Membership) -> Result<u32, RaiseError> {
         let mut nodes = membership.members.clone();
         if !planted(Bug::FinalizeSkipsDataNode) {
             nodes.extend(super::join::data_nodes_of(&self.current_layout().await?));

@@ -99,9 +99,9 @@ impl<T> Merger<T> {
         let is_complete = self.answered == self.partitions;
         let is_in_transit = all.iter().any(|one| kind_of(one) == Kind::InTransit);
         for (kind, count) in self.common {
-            // An obstacle concerns the whole queue only if every partition answered. For example, a
-            // silent partition may be the only one with a consumer. A pause is the exception: it
-            // needs only the partitions that answered.
+            // An obstacle concerns the whole queue only if every partition reports it. For example,
+            // a partition that did not answer may be the only one with a consumer. A pause is the
+            // exception: it is enough that all answering partitions report it.
             let is_common = count == self.answered
                 && (kind == Kind::Paused || is_complete)
                 && (kind != Kind::Empty || !is_in_transit);

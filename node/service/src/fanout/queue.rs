@@ -36,7 +36,7 @@ impl<T: Send + 'static, E: AskError> Question<(), T, E> {
     /// Returns partition 0's description of a queue, and its statistics summed over all partitions.
     ///
     /// # Errors
-    /// Partition 0 failed, or another one that may not be skipped.
+    /// Partition 0 failed, or another partition failed and may not be skipped.
     pub async fn sum_queue(
         &self,
         name: &str,

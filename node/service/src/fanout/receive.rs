@@ -59,7 +59,7 @@ type WatchLock = tokio::sync::Mutex<()>;
 #[derive(Default)]
 pub(crate) struct Polls {
     count: AtomicU64,
-    /// One lock per subscription, so that only one of its waiting long polls watches the
+    /// One lock per subscription, so that only one long poll at a time watches the subscription's
     /// partitions. Otherwise one message would make every poll attempt a receive, and each receive
     /// writes to the Raft log.
     watch_locks: Mutex<BTreeMap<[String; 3], Weak<WatchLock>>>,
@@ -121,7 +121,7 @@ impl<T: Send + 'static, E: AskError> Question<(), Option<T>, E> {
             }
             let watch_lock = polls.watch_lock(key);
             match timeout_at(deadline, watch_lock.lock()).await {
-                Ok(_turn) if Instant::now() < deadline => poll.watch().await,
+                Ok(_turn) if Instant::now() < deadline => poll.poll_until_deadline().await,
                 _ => Ok(None),
             }
         };
@@ -190,7 +190,7 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
     }
 
     /// Long-polls all partitions until the deadline.
-    async fn watch(&mut self) -> Result<Option<T>, E> {
+    async fn poll_until_deadline(&mut self) -> Result<Option<T>, E> {
         let question = self.probe.clone();
         let deadline = self.deadline;
         let wait = move |partition, pause: Duration, tried: Option<&CountsDigest>| {

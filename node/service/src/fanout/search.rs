@@ -79,8 +79,8 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<Encoded<T>>, E> {
         partitioned: &BTreeMap<String, u32>,
     ) -> Result<Vec<T>, E> {
         let budget = self.service.send_budget();
-        // One page from each other partition is enough. Partition 0 has every queue, so another
-        // partition's page reaches at least as far as partition 0's.
+        // One page from each other partition is enough. Partition 0 has every queue and the others
+        // have a subset, so their pages reach at least as far in name order.
         let partitions = partitioned.values().copied().max().unwrap_or(0);
         let mut answers = self.ask_each(1..partitions, ());
         let mut bytes = found.iter().map(|one| one.bytes).sum();

@@ -42,11 +42,11 @@ pub struct Sub {
     pub stats: Stats,
 }
 
-/// Selects which of the queues that the caller may see are listed.
+/// Filters a queue listing. Queues that the caller may not see are always left out.
 pub struct Selection<'a> {
     /// Only queues whose names sort after this one are listed.
     pub after: String,
-    /// Whether to read the queue of this name.
+    /// Returns true for the names of the queues to list.
     pub names: &'a (dyn Fn(&str) -> bool + Sync),
     /// The most queues to read per page, for a caller that needs only a few.
     pub page_size: usize,
@@ -77,7 +77,7 @@ impl<E: AskError> Question<Names, Vec<Summary>, E> {
     /// Calls `each` for the queues in order of name, until it returns false.
     ///
     /// # Errors
-    /// The context's partition failed, or another one that may not be skipped.
+    /// The context's partition failed, or another partition failed and may not be skipped.
     pub async fn walk(
         &self,
         context: &Context,

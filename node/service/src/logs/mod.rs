@@ -358,7 +358,7 @@ impl Service {
     /// Writes markers that begin, commit or abort Kafka transactions in partitions of one shard.
     ///
     /// # Errors
-    /// The first failure. A transaction in a deleted queue needs no resolution.
+    /// The first failure. A commit or abort marker for a deleted queue counts as written.
     pub async fn mark(&self, context: &Context, marks: Vec<Mark>) -> Result<(), CommandError> {
         let served = context.served()?;
         let mut pending = Vec::new();

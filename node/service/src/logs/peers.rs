@@ -191,8 +191,8 @@ impl Service {
         .await;
     }
 
-    /// Returns this node's gateway, after a linearizable read. Without a gateway, it fails if the
-    /// namespace has transactional ids, and otherwise returns `None`.
+    /// Returns this node's gateway, after a linearizable read. If the node has no gateway, returns
+    /// `None`, or fails if the namespace has transactional ids.
     async fn current_gateway(
         &self,
         context: &Context,
@@ -245,8 +245,8 @@ impl Service {
         Err(ForwardError::Failed(error.into()))
     }
 
-    /// Calls this node's gateway, and then those of the shard's replicas, until `read` accepts an
-    /// answer.
+    /// Sends `call` to this node's gateway, and then to the gateway of each node with a replica of
+    /// the shard. Stops at the first answer for which `read` returns `Some`.
     pub async fn ask_any_gateway<T>(
         &self,
         shard: ShardId,

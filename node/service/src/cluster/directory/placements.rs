@@ -220,8 +220,8 @@ impl Directory {
 }
 
 /// Whether there are enough node reports to place a new shard. Every node must have reported, and
-/// enough of them recently to hold all replicas. Old reports are not enough, because a re-elected
-/// leader still has those from its earlier term.
+/// at least `replicas` nodes (or all, if there are fewer) must have done so recently. Old reports
+/// are not enough, because a re-elected leader still has the reports from its earlier term.
 fn has_reports_to_place(
     nodes: &[NodeEntry],
     reports: &BTreeMap<String, LastReport>,

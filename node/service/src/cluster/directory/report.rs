@@ -267,8 +267,8 @@ impl Directory {
     /// did so recently.
     pub async fn await_current(&self) {
         let limit = REPORT_INTERVAL * 3 / 2;
-        // Do not wait if shard 0 has been unreachable for long. Waiting would only delay every
-        // rejection.
+        // Do not wait if shard 0 has been unreachable for long. Authentication calls this before it
+        // rejects credentials, so waiting would only delay every rejection.
         if !self.is_confirmed_within(limit) && self.age() < 2 * UP_TIMEOUT {
             let _ = timeout(limit, self.0.confirmed.subscribe().changed()).await;
         }

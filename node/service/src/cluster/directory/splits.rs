@@ -62,6 +62,7 @@ impl Directory {
         self.edit_layout(change).await
     }
 
+    /// Validates `nodes` for a split's new shard. If `nodes` is empty, chooses them first.
     fn choose_nodes(
         &self,
         layout: &Layout,

@@ -134,6 +134,7 @@ impl Directory {
         self.lacks_recovery(&shard.replica) || self.has_unrecorded_recovery(shard)
     }
 
+    /// Copies a newer catalogue into the shard, and raises the shard's format version to match.
     async fn sync(&self, shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {
         let seen = read::catalogue_progress(&shard.state().read())?;
         let is_older = seen.begun > catalogue.revision && !planted(Bug::OlderCatalogueApplied);

@@ -84,7 +84,7 @@ impl View {
             .any(|entry| entry.is_moving() && !all.contains_key(&entry.id));
         if !is_busy && self.start_moves(&mut layout.clone()).is_empty() {
             for step in self.with_ideal_nodes().start_moves(&mut layout.clone()) {
-                if let Some(blocked) = self.obstacle_to(layout, &step) {
+                if let Some(blocked) = self.obstacle_to_planned_move(layout, &step) {
                     all.entry(step.shard).or_insert(blocked);
                 }
             }
@@ -143,7 +143,7 @@ impl View {
     }
 
     /// What blocks a move that the planner would make if all nodes were healthy.
-    fn obstacle_to(&self, layout: &Layout, step: &Move) -> Option<Blocked> {
+    fn obstacle_to_planned_move(&self, layout: &Layout, step: &Move) -> Option<Blocked> {
         let down = || {
             layout
                 .shard(step.shard)?

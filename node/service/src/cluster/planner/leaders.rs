@@ -12,11 +12,11 @@ use crate::shards::FIRST;
 impl View {
     /// Plans the next leadership transfers, at most one per shard.
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
-        let mut loads = self.leader_loads(layout);
+        let mut loads = self.weighted_leader_counts(layout);
         let mut all = Vec::new();
         // First move leaderships to nodes that Kafka clients can reach. Those clients are cut off
-        // until then, so these transfers may even abort a shard split. Transfers for balance may
-        // not.
+        // until then, so these transfers run even if they abort a shard split. Transfers for
+        // balance wait until the split has ended.
         all.extend(self.move_shard_zero_leader_for_kafka(layout));
         let shards = layout.shards.iter();
         all.extend(shards.filter_map(|it| self.move_leader_for_kafka(layout, it)));
@@ -104,7 +104,7 @@ impl View {
         (!entry.is_moving() && self.may_lead(layout, to)).then(|| Move::of_leader(entry, from, to))
     }
 
-    /// Every leadership transfer off a node that balancing may make.
+    /// The leadership transfers away from the node `from` that balancing may choose from.
     pub(super) fn leader_options<'a>(
         &'a self,
         layout: &'a Layout,
@@ -122,7 +122,10 @@ impl View {
         })
     }
 
-    pub(super) fn leader_loads<'a>(&self, layout: &'a Layout) -> BTreeMap<&'a str, usize> {
+    pub(super) fn weighted_leader_counts<'a>(
+        &self,
+        layout: &'a Layout,
+    ) -> BTreeMap<&'a str, usize> {
         let mut loads: BTreeMap<&str, usize> = layout
             .nodes
             .iter()

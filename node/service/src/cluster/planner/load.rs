@@ -1,10 +1,10 @@
 //! Balances the measured traffic and data. ADR 31 has the design.
 //!
 //! A node's *excess* is how far its load exceeds the mean plus a margin. A move that relieves load
-//! lowers the sum of the squared excesses, and a move that evens out replica or leader counts never
-//! raises it, so the two cannot undo each other. Count moves are also checked against the traffic
-//! of the last overload, so that a lull does not undo the relief. Disk use takes precedence over
-//! traffic.
+//! lowers the sum of the squared excesses. A move that evens out replica or leader counts never
+//! raises that sum, so the two kinds cannot undo each other. The second kind is also checked
+//! against the traffic of the last overload, so that a quiet period does not undo the relief. Disk
+//! use takes precedence over traffic.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ impl Resource {
         self.nodes.get(name).map_or(0.0, |(used, _)| *used)
     }
 
-    /// A node's load after adding `more`, relative to the overload threshold. Above 1 means
+    /// A node's load plus the extra load `more`, divided by the overload threshold. Above 1 means
     /// overloaded.
     pub(super) fn relative_load(&self, name: &str, more: f64) -> f64 {
         let level = |(used, capacity): &(f64, f64)| (used + more) / capacity;

@@ -75,7 +75,7 @@ impl View {
         // later split lowers the peak.
         for _ in 0..SPLITS_MAX.min(shards_max.saturating_sub(trial.layout.shards.len())) {
             let was_large = trial.split_large(bytes_max / 2).is_some();
-            if !was_large && trial.split().is_none() {
+            if !was_large && trial.split_for_overload().is_none() {
                 break;
             }
             let strain = trial.simulate_peak_load();
@@ -113,7 +113,7 @@ impl Trial {
     }
 
     /// Simulates splitting in half the shard that adds the most load to an overloaded node.
-    fn split(&mut self) -> Option<()> {
+    fn split_for_overload(&mut self) -> Option<()> {
         let Loads { disk, traffic, .. } = Loads::new(&self.view, &self.layout);
         let full = disk.overloaded().into_iter().map(|name| (name, true));
         let busy = traffic.overloaded().into_iter().map(|name| (name, false));

@@ -41,7 +41,7 @@ impl View {
         {
             entry.nodes.push(next);
         }
-        let leaders = self.leader_loads(layout);
+        let leaders = self.weighted_leader_counts(layout);
         entry.nodes.sort_by_key(|name| {
             (
                 !self.may_lead(layout, name),
@@ -83,8 +83,9 @@ impl View {
     }
 
     /// Like [`Self::place`], for the new shard of a split. That shard needs all its replicas, each
-    /// with `bytes` of disk space. Nodes without a Kafka listener stay candidates. If one is
-    /// chosen, the split is refused, which is better than placing the shard on the busy nodes.
+    /// with `bytes` of disk space. Nodes without a Kafka listener stay candidates, although the
+    /// split is refused if one is chosen. Excluding them could put the new shard on the busy nodes,
+    /// which is worse than a refusal.
     pub fn place_split(&self, layout: &Layout, bytes: u64) -> Option<Vec<String>> {
         let mut view = self.with_kafka_everywhere();
         for node in view.nodes.values_mut() {
@@ -95,7 +96,7 @@ impl View {
             .filter(|nodes| nodes.len() == self.replicas.min(staying))
     }
 
-    /// Every move of a replica off a node that balancing may make.
+    /// The replica moves away from the node `from` that balancing may choose from.
     pub(super) fn replica_options(&self, layout: &Layout, from: &str) -> Vec<Move> {
         let round = Round::new(self, layout);
         let mut all = Vec::new();

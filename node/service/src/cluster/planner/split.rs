@@ -13,6 +13,7 @@ pub(super) struct Seen {
     pub(super) cannot_form: bool,
 }
 
+/// Moves the split under way to its next state, according to what the nodes have reported.
 pub(super) fn advance(layout: &mut Layout, seen: Seen) {
     let Some(mut split) = layout.open_split().cloned() else {
         return;

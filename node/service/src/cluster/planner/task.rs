@@ -380,9 +380,9 @@ impl View {
     }
 }
 
-/// Finds a shard's leader and its report. Picks the highest term among the leaders that have the
-/// shard's last recorded forced recovery. The leader of a newer, unrecorded recovery has not served
-/// yet, so it is picked only if the former majority has no leader.
+/// Finds a shard's leader and its report. Ignores leaders that lack the shard's last recorded
+/// forced recovery, and picks the highest term among the rest. A leader with a newer, unrecorded
+/// recovery has not served yet, so it is picked only if the former majority has no leader.
 fn leader_of<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,
