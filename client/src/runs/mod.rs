@@ -88,6 +88,7 @@ pub(crate) fn unsupported_error() -> Error {
     Error::Protocol("this server has no workflows; upgrade it".into())
 }
 
+/// Asks one partition for the run `id`, and returns only whether the request succeeded.
 pub(crate) async fn probe(
     calls: Caller,
     workflow: &str,
@@ -170,7 +171,7 @@ pub(crate) async fn locate(
 
 /// Returns a client bound to the partition that stores a workflow run. Searches the partitions only
 /// if the run's id and key do not determine it.
-pub(crate) async fn run_partition_core(
+pub(crate) async fn bind_to_run_partition(
     core: &Core,
     workflow: &str,
     run: &RunId,

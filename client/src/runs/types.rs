@@ -14,7 +14,7 @@ use crate::error::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunInfo {
-    /// Its id. A run that was started without one has `@PARTITION.POSITION`.
+    /// Its id. A run that was started without an id gets one of the form `@PARTITION.POSITION`.
     pub id: String,
     /// Its key; may be empty.
     pub key: Bytes,

@@ -1,4 +1,5 @@
-//! Makes a job's transaction require the job's lease, also when the handler commits it itself.
+//! Makes a job's transaction commit only while the job's lease is held, even if the handler commits
+//! the transaction itself.
 
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
@@ -104,7 +105,7 @@ impl Transaction {
             self.parts.require.push(v1::Require {
                 condition: Some(Condition::Held(held)),
             });
-            self.leases.add_in(job.partition);
+            self.leases.add_in_partition(job.partition);
         }
         self.try_commit().await.map_err(|error| match error {
             Error::Refused(Refusal {

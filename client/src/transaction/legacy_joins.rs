@@ -1,8 +1,8 @@
 //! Commits the steps of fan-ins and events on a cluster that has not activated format version 7.
 //!
-//! Each name has a JSON record in the key-value store. The commit reads the records, adds the
-//! writes and publishes that follow from them, and requires them to be unchanged. If one has
-//! changed, it starts again without involving the handler.
+//! Each fan-in or event has a JSON record in the key-value store. The commit reads the records,
+//! adds the resulting writes and publishes, and requires the records to be unchanged. If a record
+//! has changed, the commit starts again without rerunning the handler.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -149,8 +149,8 @@ impl Transaction {
     }
 
     /// Makes sure that no fan-in or event gets a second KV record. New records are created only in
-    /// partition 0. If a record belongs to another partition, the transaction moves there. It can
-    /// move only if that operation is its sole part and is not a wait.
+    /// partition 0. If an operation's record belongs to another partition, the transaction moves
+    /// there. That fails if the transaction has any other part, or if the operation is a wait.
     async fn move_to_record_partition(&mut self) -> Result<(), Error> {
         let here = self.core.calls.bound_partition().unwrap_or(0);
         for join in self.parts.joins.clone() {

@@ -133,7 +133,8 @@ pub struct Placed {
     pub receipts: Vec<Receipt>,
 }
 
-/// Which failures to publish through an exchange [`Transaction::commit_skipping`] tolerates.
+/// The failures that [`Transaction::commit_skipping`] tolerates when it publishes through an
+/// exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Tolerance {
@@ -144,7 +145,8 @@ pub enum Tolerance {
     Rejected,
 }
 
-/// The messages that a transaction skipped, by ascending index among all of its messages.
+/// The messages that a transaction skipped. Each list holds indexes into all of the transaction's
+/// messages, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Skipped {
@@ -246,7 +248,7 @@ impl Transaction {
             .any(|lease| settles_delivery(lease, delivery));
         // Check the partition too, since tokens repeat between partitions. A workflow run's final
         // journal record also settles its message.
-        self.leases.admits(delivery) && is_settled || self.parts.record.is_some()
+        self.leases.is_same_partition(delivery) && is_settled || self.parts.record.is_some()
     }
 
     /// Acknowledges a message with a JSON result of at most 64 KiB. The result appears in the
@@ -578,8 +580,8 @@ impl Transaction {
         self
     }
 
-    /// Stops waiting at `cutoff` for messages to be relayed to a partition that is down or full.
-    /// For the nodes' protocol gateways.
+    /// Stops waiting for messages to be relayed to a partition that is down or full, once `cutoff`
+    /// resolves. For the nodes' protocol gateways.
     #[doc(hidden)]
     pub fn wait_for_blocked_arrival(
         mut self,
@@ -603,9 +605,9 @@ impl Transaction {
         Ok(results_from_wire(Box::pin(self.commit_for_jobs()).await?).0)
     }
 
-    /// Commits, skipping the messages of [`Transaction::publish_via`] that cannot be stored, as far
-    /// as `tolerance` allows. It also succeeds if messages are still being relayed to another
-    /// partition at the timeout.
+    /// Commits, but skips messages of [`Transaction::publish_via`] that cannot be stored.
+    /// `tolerance` selects which failures are skipped. The commit also succeeds if messages are
+    /// still being relayed to another partition at the timeout.
     ///
     /// # Errors
     /// As for [`Transaction::commit`].

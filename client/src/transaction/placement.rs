@@ -23,10 +23,10 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) fn add<T>(&mut self, delivery: &Delivery<T>) {
-        self.add_in(delivery.partition());
+        self.add_in_partition(delivery.partition());
     }
 
-    pub(super) fn add_in(&mut self, partition: Option<u32>) {
+    pub(super) fn add_in_partition(&mut self, partition: Option<u32>) {
         self.is_partitioned |= partition.is_some();
         let partition = partition.unwrap_or(0);
         if *self.partition.get_or_insert(partition) != partition {
@@ -40,7 +40,7 @@ impl Leases {
     }
 
     /// Whether a delivery is in the same partition as the others.
-    pub(super) fn admits<T>(&self, delivery: &Delivery<T>) -> bool {
+    pub(super) fn is_same_partition<T>(&self, delivery: &Delivery<T>) -> bool {
         self.partition
             .is_none_or(|partition| partition == delivery.partition().unwrap_or(0))
     }

@@ -58,6 +58,8 @@ impl Transaction {
         self.without_waiting_for_arrival()
     }
 
+    /// Adds a step's message, or a message for a workflow run such as a signal or a cancel.
+    /// `address` tells the server which step or run the message concerns.
     pub(crate) fn push_addressed(
         mut self,
         queue: &str,

@@ -103,7 +103,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
                 "batch size must be 1 to {SETTLE_MESSAGES_MAX}"
             )));
         }
-        let credit = worker.credit()?;
+        let credit = worker.validated_credit()?;
         let pace = RateLimiter::new(worker.rate)?;
         let Worker {
             core,
@@ -119,14 +119,14 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         };
         let linger = linger.min(consumer.lease() / 4);
         let mut run = Run::new(core, consumer, rules, pace, grace);
-        let ended = run.take_batches(stop, size, linger, &handler).await;
+        let ended = run.handle_batches(stop, size, linger, &handler).await;
         run.finish(ended).await
     }
 }
 
 impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     /// Handles batches until it is told to stop, or the consumer ends.
-    async fn take_batches<H, F>(
+    async fn handle_batches<H, F>(
         &mut self,
         stop: impl Future,
         size: usize,
@@ -366,11 +366,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 }
 
-/// Shares one linger period among the partitions, since each batch comes from only one of them.
+/// Tracks how long a batch may wait for more messages. Each batch comes from one partition, and all
+/// partitions share one linger period, so that their waits do not add up.
 struct Linger {
     time: Duration,
-    /// The partitions that have had a batch since the worker last lingered. Empty if the batch
-    /// filled up during that linger.
+    /// The partitions that have had a batch since the worker last lingered. Empty if the last
+    /// linger ended early because its batch filled up.
     served: BTreeSet<u32>,
 }
 

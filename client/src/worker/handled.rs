@@ -58,7 +58,7 @@ pub(super) const CONFLICT: &str = "Conflict: ";
 
 impl Handled {
     /// Runs the handler again, like [`Handled::Again`]. If the next run gives the same description,
-    /// nothing has changed, and the message fails with it.
+    /// nothing has changed, so the attempt fails with that description as its reason.
     pub fn conflict(description: impl Display) -> Self {
         Self::Again(format!("{CONFLICT}{description}"))
     }

@@ -134,8 +134,8 @@ impl<T> Job<T> {
         self
     }
 
-    /// Awaits a request to the job's partition. If it takes much longer than `expected`, messages
-    /// of other partitions may use this handler's concurrency slot meanwhile.
+    /// Awaits a request to the job's partition that normally takes the time `expected`. If it takes
+    /// much longer, messages of other partitions may use this handler's concurrency slot meanwhile.
     pub(crate) async fn await_partition<F: Future>(
         &self,
         expected: Duration,

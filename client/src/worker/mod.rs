@@ -203,7 +203,7 @@ impl<T, C> Worker<T, C> {
         self
     }
 
-    fn credit(&self) -> Result<u32, Error> {
+    fn validated_credit(&self) -> Result<u32, Error> {
         if !(1..=CONCURRENCY_MAX).contains(&self.concurrency) {
             return Err(Error::Config(format!(
                 "concurrency must be 1 to {CONCURRENCY_MAX}"
@@ -266,7 +266,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let credit = self.credit()?;
+        let credit = self.validated_credit()?;
         let pace = RateLimiter::new(self.rate)?;
         let Self {
             core,

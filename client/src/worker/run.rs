@@ -177,7 +177,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 _ = &mut stop => return Ok(()),
                 Some(ended) = self.running.tasks.join_next_with_id() => {
                     if let Some((again, lane)) = self.running.on_task_end(ended) {
-                        self.handle(again, lane, handler, &stalls);
+                        self.spawn_handler(again, lane, handler, &stalls);
                     }
                 }
                 _ = stalled.changed(), if !has_slot => {}
@@ -221,7 +221,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let lane = delivery.occupy();
         delivery.allow_unsettled_drop(); // the worker settles it, unless the lease is lost
         let conflicts = self.reruns.take_conflicts(&delivery);
-        self.handle(
+        self.spawn_handler(
             WorkItem {
                 delivery: Arc::new(delivery),
                 conflicts,
@@ -233,7 +233,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Runs the handler for a message, the first time or after a conflict.
-    fn handle<H, F>(
+    fn spawn_handler<H, F>(
         &mut self,
         message: WorkItem<T>,
         lane: Option<Lane>,

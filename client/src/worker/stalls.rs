@@ -59,8 +59,8 @@ impl Stalls {
             .await
     }
 
-    /// Like [`Self::await_tracking_stall`], but the request gets an extra `expected` before it
-    /// counts as stalled. Calls `on_stall` if it does stall.
+    /// Like [`Self::await_tracking_stall`], but for a request that normally takes the time
+    /// `expected`. Only time beyond that counts towards a stall. Calls `on_stall` if it stalls.
     async fn await_tracking_stall_after<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
@@ -103,8 +103,8 @@ impl Slot {
         })
     }
 
-    /// Awaits a request. If it takes much longer than `expected`, gives up the concurrency slot,
-    /// and reacquires one afterwards.
+    /// Awaits a request that normally takes the time `expected`. If it takes much longer, gives up
+    /// the concurrency slot, and reacquires one afterwards.
     pub(super) async fn await_tracking_stall<T, F: Future>(
         &self,
         delivery: &Arc<Delivery<T>>,

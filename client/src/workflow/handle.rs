@@ -96,6 +96,8 @@ impl<I, O> Clone for Workflow<I, O> {
     }
 }
 
+/// Encodes a value as JSON, and fails if it is too large for a workflow. `what` names the value in
+/// the error.
 pub(crate) fn encode(what: &str, value: &impl Serialize) -> Result<Bytes, Error> {
     let json = json::encode(value).map_err(Error::Encode)?;
     match json.len() {
@@ -129,6 +131,7 @@ impl<I, O> Workflow<I, O> {
         self
     }
 
+    /// Clones the handle, with any input and result types.
     pub(super) fn untyped<J, P>(&self) -> Workflow<J, P> {
         Workflow {
             code: self.code.clone(),
@@ -178,6 +181,7 @@ impl<I, O> Workflow<I, O> {
         runs::check_support(&self.core.calls, &self.name).await
     }
 
+    /// Fails unless the workflow exists.
     async fn probe(&self) -> Result<(), Error> {
         runs::probe(self.core.calls.unbound(), &self.name, "", false).await
     }
@@ -337,7 +341,8 @@ impl<I, O> Workflow<I, O> {
         .map(drop)
     }
 
-    /// Like [`Workflow::resume`], and accepts that recorded steps now get other arguments.
+    /// Like [`Workflow::resume`], but the replay also accepts steps whose arguments differ from the
+    /// recorded ones.
     ///
     /// # Errors
     /// Same as [`Workflow::cancel`].
@@ -375,7 +380,7 @@ impl<I, O> Workflow<I, O> {
         address: v1::RunAddress,
         value: Bytes,
     ) -> Result<bool, Error> {
-        let core = runs::run_partition_core(&self.core, &self.name, &run).await?;
+        let core = runs::bind_to_run_partition(&self.core, &self.name, &run).await?;
         let message = Message::new(value).partition(core.calls.bound_partition().unwrap_or(0));
         let address = v1::RunAddress {
             kind: kind.into(),
@@ -426,7 +431,7 @@ impl<I, O> Workflow<I, O> {
         at_most: Duration,
         with_timeline: bool,
     ) -> Result<RunDetails, Error> {
-        let core = runs::run_partition_core(&self.core, &self.name, &run).await?;
+        let core = runs::bind_to_run_partition(&self.core, &self.name, &run).await?;
         let found = runs::show(&core.calls, &self.name, &run.id, at_most, with_timeline).await;
         found.inspect_err(|_| self.core.counts().forget(&self.name))
     }
@@ -499,8 +504,8 @@ impl RunDetails {
 
 impl Transaction {
     /// Signals an event to a workflow's run; see [`Workflow::signal`]. The transaction fails if the
-    /// run is unknown or has ended. If the run is in another partition and ends just then, the
-    /// signal is reported as unread.
+    /// run is unknown or has ended. If the run is in another partition and ends before the signal
+    /// reaches it, the signal is reported as unread.
     pub fn signal_run<I, O>(
         mut self,
         workflow: &Workflow<I, O>,

@@ -1,4 +1,5 @@
-//! Durable workflows: functions that survive crashes, and may wait for days. Guarantee P16.
+//! Durable workflows: functions that survive crashes, and may wait for days. See guarantee P16 in
+//! `docs/guarantees.md`.
 
 mod builder;
 pub mod engine;

@@ -195,7 +195,8 @@ impl Run {
     /// # Errors
     /// The error of the first failed branch, after all branches have ended. A [`RunError::Bug`] is
     /// returned at once.
-    // Boxed, because a type that names the caller's closure keeps the workflow from being `Send`.
+    // Returns a boxed future. An unboxed one would have the caller's closure in its type, and that
+    // would keep the workflow's future from being `Send`.
     pub fn all<'a, T: Send + 'a, B>(
         &self,
         branches: impl IntoIterator<Item = B>,

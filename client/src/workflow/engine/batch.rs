@@ -60,9 +60,9 @@ impl Batch {
 impl Replay {
     /// A batch with only the pending `Replay::notes`, and no step results or new operations.
     pub(super) fn notes_batch(&self) -> Batch {
-        // After a bug in the workflow code, keep only the entries that record patches. The fixed
-        // code might not withdraw the same waits. A patch entry is still needed, because it shows
-        // which branch the recorded steps took.
+        // After a bug in the workflow code, keep only the entries that record patches. Other
+        // entries, such as a withdrawn wait, might not match a replay of the fixed code. A patch
+        // entry is still needed, because it shows which branch the recorded steps took.
         let is_valid =
             |note: &&JournalEntry| self.broken.is_none() || note.kind() == JournalKind::Patched;
         let mut batch = Batch::default();
@@ -70,8 +70,8 @@ impl Replay {
         batch
     }
 
-    /// Builds the next journal record, if one is needed. Unless `proceeds` is set, it has step
-    /// results but no new operations.
+    /// Builds the next journal record, if one is needed. It holds the pending step results and, if
+    /// `proceeds` is set, the operations that the code has newly issued.
     pub(super) fn next_batch(&mut self, proceeds: bool) -> Option<Batch> {
         if proceeds {
             self.fail_oversized_calls();
@@ -253,7 +253,8 @@ impl Replay {
                 }
                 _ => StepResult::Retry(text, None),
             };
-            // A failed requirement counts as the step's own failure, like an exception.
+            // If a requirement failed, treat the step as if its function had raised an error
+            // instead of returning.
             let has_returned = !matches!(result, StepResult::Conflict(_));
             self.conclude_attempt(completion.op, result, has_returned);
             return true;

@@ -24,9 +24,9 @@ use crate::error::{Error, Reason};
 use crate::transaction::Transaction;
 use crate::worker::{Handled, Job};
 
-/// How long a run keeps its lease while waiting for a step's outcome or a deadline. A run whose
-/// replay took longer than this keeps the lease for its replay time instead. Replays then take at
-/// most half of a long run's time.
+/// How long a run keeps its lease while waiting for a step's outcome or a deadline. If its replay
+/// took longer than this, the run keeps the lease for as long as the replay took. Replays then take
+/// at most half of a long run's time.
 const LINGER: Duration = Duration::from_millis(100);
 /// A replay that takes this long counts as slow. After a slow replay, a run that waits only for
 /// signals keeps its lease for a while, to avoid replaying again.
@@ -413,7 +413,7 @@ impl Execution {
                         self.wait(job, progress, &waiting, limit).await?;
                         continue;
                     }
-                    self.replay.lock().suspend()
+                    self.replay.lock().suspend_settlement()
                 }
             };
             return Ok(self.stop(Some(

@@ -1,4 +1,5 @@
-//! Handles what the host reports: operations, the results of local steps, and the code's end.
+//! Handles what the host (the language layer that runs the workflow code) reports: new operations,
+//! the results of local steps, and how the code ended.
 
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ const ARGUMENT_BYTES_SHOWN: usize = 256;
 /// Conflicts in a row after which a step is postponed.
 const CONFLICTS_MAX: u32 = 20;
 const CONFLICT_DELAY: Duration = Duration::from_secs(1);
-/// Maximum operations that a cancelled run may have rejected. Beyond this, its code is assumed to
-/// be ignoring the cancellation in a loop.
+/// Maximum operations that are rejected because the run is cancelled. Beyond this, the code is
+/// assumed to be ignoring the cancellation in a loop.
 const REJECTIONS_MAX: u64 = 100;
 
 fn millis(duration: Duration) -> u64 {
@@ -284,7 +285,7 @@ impl Replay {
     /// Turns a cancelled run's return or restart into `Cancelled`. The exception is a child run
     /// that has done all its work and has no undo steps. That run still returns, because a parent
     /// only undoes children that returned.
-    pub(super) fn after_cancel(&self, ending: Ending) -> Ending {
+    pub(super) fn adjust_ending_if_cancelled(&self, ending: Ending) -> Ending {
         match ending {
             Ending::Return(_)
                 if self.is_child && self.to_undo.is_empty() && !self.has_seen_cancel =>
@@ -300,7 +301,7 @@ impl Replay {
         if self.is_stopped {
             return;
         }
-        let ending = self.after_cancel(ending);
+        let ending = self.adjust_ending_if_cancelled(ending);
         let too_large = match &ending {
             Ending::Return(value) => oversize_error("the run's result", value),
             Ending::Restart(value) => oversize_error("the input of the restart", value),

@@ -1,4 +1,4 @@
-//! The replay engine, which all languages share. Guarantee P16.
+//! The replay engine, which all languages share. It provides guarantee P16 of `docs/guarantees.md`.
 //!
 //! A language layer, the *host*, runs the workflow's code. It reports each operation that the code
 //! issues, and asks for the next [`Event`] whenever the code is blocked. Events are a function of

@@ -1,4 +1,4 @@
-//! What a host and the engine tell each other.
+//! The types that the engine exchanges with its host, the language layer that runs workflow code.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ pub struct StepSpec {
     pub argument: Option<Bytes>,
     /// Set if a queue serves the step.
     pub call: Option<Call>,
-    /// The step fails after this many attempts. Otherwise the workflow's limit parks the run.
+    /// The step fails after this many attempts. If unset, the run is parked at the workflow's
+    /// attempt limit instead.
     pub attempts: Option<u32>,
     /// The first and the longest delay between attempts, if they are not the workflow's.
     pub backoff: Option<(Duration, Duration)>,

@@ -62,11 +62,11 @@ impl Replay {
         }
     }
 
-    /// Decides the run's next action. With `yields`, it starts nothing new and suspends as soon as
-    /// it can.
+    /// Decides the run's next action. If `yields` is set, the run starts nothing new and suspends
+    /// as soon as it can.
     pub(super) fn plan(&mut self, yields: bool) -> Plan {
         if !std::mem::replace(&mut self.is_live, true) {
-            self.mark_interrupted();
+            self.mark_interrupted_steps();
         }
         self.check_code();
         if self.is_cancelled && self.is_failing() && self.steps().all(|(.., it)| !it.must_run) {
@@ -77,7 +77,8 @@ impl Replay {
         let blocked = self.broken.clone().or_else(|| self.park_reason());
         let proceeds = blocked.is_none() && !yields;
         // Before starting a step, record the patch decisions and received signals that led to it.
-        // Changed code could otherwise give the step's id to another step.
+        // Otherwise a replay with changed code could decide differently, and give this step's id to
+        // another step.
         let has_decision = self
             .notes
             .iter()
@@ -103,16 +104,16 @@ impl Replay {
                 text: bounded_error(&problem),
                 ..self.settlement(AfterRecord::Retry)
             }),
-            Some(reason) => Plan::Settle(self.park(&reason)),
+            Some(reason) => Plan::Settle(self.park_settlement(&reason)),
             None => match self.final_settlement() {
                 Some(settlement) => Plan::Settle(settlement),
-                None if yields => Plan::Settle(self.suspend()),
+                None if yields => Plan::Settle(self.suspend_settlement()),
                 None => Plan::Wait(waiting),
             },
         }
     }
 
-    fn mark_interrupted(&mut self) {
+    fn mark_interrupted_steps(&mut self) {
         let clock_ms = self.clock_ms;
         let was_interrupted = self.was_interrupted && !planted(Bug::CancelSkipsInterruptedStep);
         // Count the steps on their first attempt. Steps start in order, at most `RUNNING_MAX` at
@@ -162,12 +163,14 @@ impl Replay {
                 .clone()
                 .filter(|_| !self.is_failing() || self.is_compensating)
         };
-        stuck.or_else(requested).or_else(|| self.journal_limit())
+        stuck
+            .or_else(requested)
+            .or_else(|| self.full_journal_reason())
     }
 
     /// If the journal is full, returns the reason to park the run. A full journal blocks only new
     /// operations. Open operations, and a run that is ending, may still write entries.
-    fn journal_limit(&self) -> Option<String> {
+    fn full_journal_reason(&self) -> Option<String> {
         let policy = &self.policy;
         // The server refuses signals at the journal limit, so a run that waits only for signals is
         // stuck.
@@ -237,7 +240,7 @@ impl Replay {
         }
     }
 
-    fn park(&self, reason: &str) -> Settlement {
+    fn park_settlement(&self, reason: &str) -> Settlement {
         let mut settlement = self.settlement(AfterRecord::Park);
         settlement.text = bounded_error(reason);
         settlement.entries.push(JournalEntry {
@@ -271,7 +274,7 @@ impl Replay {
         })
     }
 
-    pub(super) fn suspend(&self) -> Settlement {
+    pub(super) fn suspend_settlement(&self) -> Settlement {
         let is_startable =
             |step: &Step| step.is_ready(self.clock_ms) && self.queue_backpressure(step).is_none();
         let until_ms = match self.steps().any(|(.., step)| is_startable(step)) {

@@ -207,7 +207,10 @@ impl Replay {
             Kind::Cancel => {
                 self.now_ms = self.now_ms.max(entry.time_ms);
                 self.is_cancelled = true;
-                self.ending = self.ending.take().map(|ending| self.after_cancel(ending));
+                self.ending = self
+                    .ending
+                    .take()
+                    .map(|ending| self.adjust_ending_if_cancelled(ending));
                 self.cancels_waits = true;
             }
             Kind::Resume | Kind::Parked => self.on_resume(&entry),
@@ -239,8 +242,8 @@ impl Replay {
     /// Checks a journal entry that only confirms derived state (see `Replay::notes`) against what
     /// this replay has derived.
     fn on_note(&mut self, entry: &JournalEntry) {
-        // Buggy code withdraws its waits when it fails. In a cancelled run, the fixed code may end
-        // them differently, so match these entries by name only.
+        // When the code hits a bug, its open waits are recorded as withdrawn. In a cancelled run,
+        // the fixed code may end those waits differently, so match their entries by name only.
         let is_abandoned = self.is_cancelled && entry.kind() == JournalKind::Withdrawn;
         let is_same = |note: &JournalEntry| {
             note.name == entry.name
@@ -255,7 +258,7 @@ impl Replay {
                 self.report_mismatch(entry, &format!("the patch {:?}", entry.name));
             }
             (JournalKind::Patched, _) => {}
-            (JournalKind::Received, Some(note)) => self.on_receipt(entry, &note),
+            (JournalKind::Received, Some(note)) => self.on_received_entry(entry, &note),
             (_, Some(_)) => {}
             (_, None) => self.report_mismatch(entry, &format!("another end of {:?}", entry.name)),
         }
@@ -322,7 +325,7 @@ impl Replay {
 
     /// Handles a step whose argument differs from the recorded one. This is a replay mismatch in
     /// only two cases. Either several steps share the name, so the recorded result may belong to
-    /// another one. Or an undo or a cancel would use the new argument.
+    /// another one. Or an undo or a cancel would use the new argument (`is_used_later`).
     pub(super) fn on_changed_argument(&mut self, entry: &JournalEntry, is_used_later: bool) {
         let base = entry.name.rsplit_once('#').map_or("", |(base, _)| base);
         let problem = self.mismatch_message(

@@ -85,8 +85,8 @@ pub(super) struct Wait {
     pub(super) is_recorded: bool,
     pub(super) deadline_ms: Option<u64>,
     /// For a wait with a deadline: signals from this time on are too late. It equals `deadline_ms`,
-    /// with two exceptions. A `sleep_until` whose end had already passed closes earlier. A wait of
-    /// zero duration closes 1 ms later.
+    /// with two exceptions. For a `sleep_until` whose end had already passed, it is that earlier
+    /// end. For a wait of zero duration, it is 1 ms after `deadline_ms`.
     pub(super) closes_ms: u64,
 }
 

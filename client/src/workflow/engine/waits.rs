@@ -131,7 +131,7 @@ impl Replay {
         }
     }
 
-    pub(super) fn on_receipt(&mut self, recorded: &JournalEntry, derived: &JournalEntry) {
+    pub(super) fn on_received_entry(&mut self, recorded: &JournalEntry, derived: &JournalEntry) {
         self.skipped_signals.remove(&recorded.link);
         // The journal records the signal as read although the run is cancelled, so the steps that
         // act on it must still run.
