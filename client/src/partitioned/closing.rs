@@ -17,8 +17,8 @@ pub(crate) struct Closing<'a> {
     pub(crate) idle: BoxFuture<'a, ()>,
 }
 
-/// Waits for all sessions to end. An idle session that takes too long is left to expire, provided
-/// that another has ended.
+/// Waits for all sessions to end. Once any session has ended, an idle session that takes too long
+/// is left to expire on the server.
 pub(crate) async fn close_all(sessions: Vec<Closing<'_>>) -> Result<(), Error> {
     let any_ended = &watch::Sender::new(false);
     let mut all = Vec::new();

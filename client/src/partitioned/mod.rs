@@ -129,8 +129,8 @@ impl Counts {
             None => match count(&calls.unbound(), queue, calls.deadline()).await {
                 Ok(partitions) => partitions,
                 Err(error) if error.is_no_leader() || error.is_out_of_time() => return Err(error),
-                // Ignore the error: the caller's own request reports a missing queue or permission
-                // better.
+                // Ignore the error. If the queue or a permission is missing, the caller's own
+                // request fails with a better error.
                 Err(_) => return Ok(0),
             },
         };

@@ -36,7 +36,7 @@ pub(crate) struct Turns {
     /// Minimum credit per partition.
     floor: u32,
     /// For each partition, how often its buffered messages were released since the application last
-    /// took one.
+    /// took a message from that partition.
     releases: Vec<u32>,
     /// The partitions without credit, in the order in which they get it back.
     waiting: VecDeque<usize>,
@@ -102,8 +102,8 @@ impl Turns {
         self.limit as usize
     }
 
-    /// A partition's normal share of the credit. This ignores any temporary withdrawal in favour of
-    /// other partitions.
+    /// A partition's normal share of the credit, even if the partition is now waiting for its turn
+    /// and has none.
     pub(crate) fn base_credit(&self, partition: usize) -> u32 {
         if self.only_first {
             return if partition == 0 { self.credit } else { 0 };
@@ -147,8 +147,8 @@ impl Turns {
         !self.waiting.is_empty() || self.surplus_since.is_some()
     }
 
-    /// Rotates credit among the partitions, and returns those whose buffered messages must be
-    /// released. `next` is the partition that the application takes from next.
+    /// Rotates credit among the partitions. Returns the partitions that must release their buffered
+    /// messages. `next` is the partition that the application takes from next.
     pub(crate) fn rotate_credit(
         &mut self,
         loads: &[Load],

@@ -233,8 +233,8 @@ impl Actor {
         }
     }
 
-    /// Sets the timer to the end of the linger, or else to the session's next keepalive. Returns
-    /// whether a batch is lingering.
+    /// Sets the timer to the end of the linger, or else to the session's next keepalive, half a TTL
+    /// after `used`. Returns whether a batch is lingering.
     fn set_timer(&self, mut timer: Pin<&mut Sleep>, used: Instant) -> bool {
         let lingers_until = self
             .ledger
@@ -276,8 +276,8 @@ impl Actor {
         })
     }
 
-    /// Processes one response. Returns true if it rejected a batch. A rejection leaves a gap in the
-    /// sequence numbers.
+    /// Processes one response. Returns true if the server rejected a batch. A rejection leaves a
+    /// gap in the sequence numbers.
     fn on_response(
         &mut self,
         stream: &Stream,

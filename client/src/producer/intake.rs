@@ -109,16 +109,16 @@ impl Intake {
         let (_, window_bytes) = self.sessions.settings.limits.window;
         let share = ledger::bytes(&message).min(window_bytes) as u32;
         if routed.choice.session.shared.try_reserve(share) {
-            return Either::Left(ready(self.queue(&routed, message, share, now)));
+            return Either::Left(ready(self.enqueue(&routed, message, share, now)));
         }
         let waiting = async move {
             routed.choice.session.shared.reserve(share).await?;
-            self.queue(&routed, message, share, Instant::now())
+            self.enqueue(&routed, message, share, Instant::now())
         };
         Either::Right(waiting.boxed())
     }
 
-    fn queue(
+    fn enqueue(
         &self,
         routed: &Routed<'_>,
         message: Bytes,

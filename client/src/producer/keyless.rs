@@ -111,8 +111,8 @@ impl Table {
         }
     }
 
-    /// Chooses the partition for a keyless message. Each batch moves on to the next of the
-    /// best-suited partitions.
+    /// Chooses the partition for a keyless message. About one batch of messages goes to the same
+    /// partition. The next batch goes to the one with the best [`Fitness`]; ties go round-robin.
     pub(super) fn next_keyless_partition(&mut self, limits: BatchLimits, now: Instant) -> u32 {
         let BatchLimits {
             messages,

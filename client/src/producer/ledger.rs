@@ -248,8 +248,8 @@ impl Ledger {
     }
 
     /// Prepares to resend all unanswered batches on a new stream, given that the session has stored
-    /// everything up to `last_seq`. Stored batches keep their sequence numbers. Those after a
-    /// rejected batch are renumbered to close the gap.
+    /// everything up to `last_seq`. Stored batches keep their sequence numbers. Batches that follow
+    /// a rejected one are renumbered to close the gap.
     pub(super) fn rewind(&mut self, last_seq: u64) {
         self.sent = 0;
         self.unanswered = 0;

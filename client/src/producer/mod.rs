@@ -99,7 +99,8 @@ impl<T, C> ProducerBuilder<T, C> {
     }
 
     /// Sets the idle time after which the session expires, 1 s to 30 days. Default one hour. An
-    /// open producer keeps its session alive, so this limits how long the process may be down.
+    /// open producer keeps its session alive, so the TTL only limits how long a process may be down
+    /// and still resume its session.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);

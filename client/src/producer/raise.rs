@@ -80,8 +80,8 @@ impl Sessions {
         });
     }
 
-    /// Switches to the current partition count. Returns `None` if a partition did not respond in
-    /// time.
+    /// Switches to the current partition count. `is_raised` means that a relayed message already
+    /// suggests a higher count. Returns `None` if a partition did not respond in time.
     async fn adopt_partition_count(&self, is_raised: bool) -> Option<()> {
         let known = self.table.lock().partitions;
         if !is_raised && recount(&self.settings.calls, &self.settings.queue).await? <= known {

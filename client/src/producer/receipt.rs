@@ -70,6 +70,7 @@ pub(super) struct Route {
 }
 
 impl Route {
+    /// Replaces the predicted partition with the one that the receipt shows, or with `None`.
     fn confirm(&mut self, confirmed: &Confirmed) {
         self.partition = match confirmed.receipt.position {
             0 => self

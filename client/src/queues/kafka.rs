@@ -8,7 +8,7 @@ use crate::error::Error;
 
 impl Queues {
     /// Lists the committed offsets of all Kafka consumer groups, or of one, sorted by group, topic
-    /// and partition. The flag says that the list was cut off at 20,000.
+    /// and partition. Also returns whether the list was cut off at 20,000 offsets.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
@@ -32,8 +32,8 @@ impl Queues {
         ))
     }
 
-    /// Lists the open Kafka transactions, oldest first. The flag says that the list was cut off at
-    /// 1,000.
+    /// Lists the open Kafka transactions, oldest first. Also returns whether the list was cut off
+    /// at 1,000 transactions.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
@@ -54,8 +54,8 @@ impl Queues {
         ))
     }
 
-    /// Aborts the transaction of a Kafka transactional id. Returns false if it has no undecided
-    /// one.
+    /// Aborts the transaction of a Kafka transactional id. Returns false if the id has no undecided
+    /// transaction.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`;

@@ -158,8 +158,8 @@ impl Queues {
         self.details(name).await?.require_all_partitions()
     }
 
-    /// Checks a queue's forward rules and routes: for a deleted target, a cycle, or an owner who
-    /// lost a permission.
+    /// Checks a queue's forward rules and routes for problems: a deleted target, a cycle, or an
+    /// owner who lost a permission.
     ///
     /// # Errors
     /// Same as [`Queues::show`].
@@ -249,8 +249,8 @@ impl Queues {
         Ok(self.calls.write(request).await?.revision)
     }
 
-    /// Sets how the batches that are published from now on are stored. Returns whether that was a
-    /// change.
+    /// Sets the compression of batches that are published from now on. Returns whether the setting
+    /// changed.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Compression, Error};

@@ -1,4 +1,4 @@
-//! Creates partitioned queues, raises their counts and sums their statistics.
+//! Creates partitioned queues, adds partitions to queues, and sums statistics over partitions.
 
 use futures::future::join_all;
 use quorate_proto::unary::Unary;
@@ -33,7 +33,8 @@ impl Queues {
     /// ```
     ///
     /// # Errors
-    /// Those of both methods. The reason is `INVALID` for settings that cannot be partitioned.
+    /// The errors of [`Queues::create`] and [`Namespaces::add_partitions`]. The reason is `INVALID`
+    /// if a partitioned queue cannot have these settings.
     pub async fn create_partitioned(
         &self,
         name: &str,
@@ -84,13 +85,13 @@ impl Queues {
             is_raise,
             release: false,
         };
-        self.with_partitions(request, partitions, shards)
+        self.write_adding_partitions(request, partitions, shards)
             .await
             .map(drop)
     }
 
-    /// Lets the new partitions deliver although older messages are left after
-    /// [`Queues::repartition`]. The keys of those messages lose their order.
+    /// After [`Queues::repartition`], lets the new partitions deliver without waiting for the older
+    /// messages to finish. Order is then no longer guaranteed for the keys of those older messages.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -113,7 +114,7 @@ impl Queues {
     }
 
     /// Sends a write, and adds partitions to the namespace if it has too few.
-    pub(super) async fn with_partitions<Q: Unary + Clone>(
+    pub(super) async fn write_adding_partitions<Q: Unary + Clone>(
         &self,
         request: Q,
         partitions: u32,
@@ -154,8 +155,8 @@ impl Queues {
         count(&self.calls, name, self.calls.deadline()).await
     }
 
-    /// [`Queues::show`] with the number of partitions. It succeeds even if some of them do not
-    /// respond.
+    /// Like [`Queues::show`], but also returns the number of partitions. Succeeds even if some
+    /// partitions do not respond.
     ///
     /// # Errors
     /// Same as [`Queues::show`].
@@ -171,8 +172,9 @@ impl Queues {
         Ok(details)
     }
 
-    /// [`Queues::list`] with the numbers of partitions. It succeeds even if some of them do not
-    /// respond. A partition that lacks a queue is unavailable with the reason `UNKNOWN_QUEUE`.
+    /// Like [`Queues::list`], but also returns each queue's number of partitions. Succeeds even if
+    /// some partitions do not respond. A partition that lacks a queue is reported as unavailable,
+    /// with the reason `UNKNOWN_QUEUE`.
     ///
     /// # Errors
     /// Same as [`Queues::list`].
@@ -203,8 +205,9 @@ impl Queues {
         Ok(all)
     }
 
-    /// [`Queues::stat`] with the number of committed messages that are still being relayed to their
-    /// partition. A client bound to a partition counts the messages being relayed out of it.
+    /// Like [`Queues::stat`], but also returns the number of committed messages that are still
+    /// being relayed to their partition. A client bound to a partition counts the messages being
+    /// relayed out of it.
     ///
     /// # Errors
     /// Same as [`Queues::stat`].
@@ -219,7 +222,7 @@ impl Queues {
         Ok((stat, in_transit))
     }
 
-    /// [`Queues::stat_with_transit`] with the size after compression.
+    /// Like [`Queues::stat_with_transit`], but also returns the size after compression.
     ///
     /// # Errors
     /// Same as [`Queues::stat`].

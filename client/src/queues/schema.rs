@@ -10,8 +10,8 @@ use crate::settings::QueueSpec;
 const COMBINATORS: [&str; 6] = ["$ref", "allOf", "anyOf", "oneOf", "then", "else"];
 
 impl Queues {
-    /// Registers a schema as a version of the subject `NAME-value`, and makes the queue refuse
-    /// other bodies. Returns the schema's id.
+    /// Registers a schema as a version of the subject `NAME-value`, where `NAME` is the queue's
+    /// name. The queue then refuses bodies that do not match the schema. Returns the schema's id.
     ///
     /// Safe to call at every startup: an older version of the schema never replaces a newer one on
     /// the queue.

@@ -21,7 +21,10 @@ impl Queues {
         }
         let created = match request.partitions {
             0 => self.calls.write(request).await?,
-            count => self.with_partitions(request, count, spec.shards).await?,
+            count => {
+                self.write_adding_partitions(request, count, spec.shards)
+                    .await?
+            }
         };
         if let Some(queue) = &created.queue {
             if spec.partitions > 1 && queue.partitions == 0 {

@@ -24,8 +24,8 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Reads a queue's stored messages in position order. Resumes automatically after a leader change.
 ///
-/// The partitions of a queue are interleaved, each in its own order. A following reader also finds
-/// those that are added later.
+/// Messages from different partitions are interleaved, and each partition keeps its order. A reader
+/// opened with `follow` also finds partitions that are added later.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Start};

@@ -94,8 +94,8 @@ impl ShardRouter {
     }
 
     /// Runs an attempt at `address` for at most `limit`, but stops early if the other nodes name a
-    /// new leader. Without the early stop, each attempt at a frozen leader would wait twice as long
-    /// as the one before.
+    /// new leader. The early stop matters because the limit doubles after each timeout, so a frozen
+    /// leader would delay each attempt longer than the last.
     pub(super) async fn run_until_leader_replaced<T>(
         &self,
         address: &Address,
@@ -119,8 +119,8 @@ impl ShardRouter {
     fn await_replacement<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let advertised = self.known.lock().advertised.clone();
-            // Without the advertised address, the leader that the others name could be this same
-            // node.
+            // Without the silent node's advertised address, the client cannot tell whether the
+            // others name a new leader or that same node.
             let Some(advertised) = &advertised else {
                 return pending().await;
             };

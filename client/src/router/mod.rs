@@ -347,7 +347,7 @@ impl ShardRouter {
     }
 
     /// Sends a read-only call to any node that responds. A slow node's attempt keeps running while
-    /// the next nodes are tried. With `only`, no other node is tried.
+    /// the next nodes are tried. If `only` is set, just that address is tried.
     pub(crate) async fn call_any<T, F, Fut>(
         &self,
         only: Option<Address>,
@@ -421,7 +421,7 @@ impl ShardRouter {
             .collect()
     }
 
-    /// Notes that a stream to `leader` ended, and where it said the leader is now.
+    /// Records that a stream to `leader` ended, and any new leader that the stream's node named.
     pub(crate) fn record_stream_end(
         &self,
         leader: &Leader,
@@ -532,6 +532,7 @@ impl ShardRouter {
         is_new
     }
 
+    /// Records that the node at `address` served a call, and returns that node as the leader.
     async fn leader_at(&self, address: Address, channel_made: Instant) -> Leader {
         let behind = self.record_success(&address).await;
         let advertised = self

@@ -1,8 +1,8 @@
-//! The connections on which a client asks for a silent leader's successor.
+//! The connections on which a client asks who has replaced a silent leader.
 //!
-//! Sometimes a load balancer is the client's only way into the cluster. That happens from outside,
-//! or while DNS still caches a new pod's name as missing. Spare connections to the same address
-//! then lead to other nodes.
+//! Sometimes a load balancer is the client's only way into the cluster. That happens if the client
+//! is outside the cluster's network, or while DNS still caches a new pod's name as missing. The
+//! client then opens spare connections to the load balancer, to reach other nodes through it.
 
 use std::collections::btree_map::Entry;
 use std::time::Duration;

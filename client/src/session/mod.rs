@@ -90,8 +90,8 @@ impl Drop for Number<'_> {
     }
 }
 
-/// A future that ends a committed transaction's wait for its messages to reach a partition that is
-/// down or full.
+/// A committed transaction may wait for its messages to reach a partition that is down or full. It
+/// stops waiting when this future resolves.
 pub(crate) type ArrivalCutoff = Shared<BoxFuture<'static, ()>>;
 
 /// What is known of a transaction's attempts.
@@ -317,7 +317,7 @@ impl Session {
                         Some(Reason::ProducerFenced | Reason::UnknownProducer) => {
                             unusable = Some((producer, epoch));
                         }
-                        Some(reason) if is_from_admission(reason) => return Err(status),
+                        Some(reason) if is_rejected_before_dedup(reason) => return Err(status),
                         _ => {
                             attempts.refused = true;
                             return Err(status);
@@ -331,8 +331,9 @@ impl Session {
         ))
     }
 
-    /// Returns the producer id and epoch, and reopens the session if they equal `unusable`. With
-    /// `keep`, an expired session is an error instead of being replaced.
+    /// Opens the session if needed, and returns its producer id and epoch. Reopens it first if
+    /// these equal `unusable`. If the session has expired, a new one replaces it; with `keep`, the
+    /// call fails instead.
     async fn ensure_open(
         &self,
         channel: &Channel,
@@ -345,7 +346,7 @@ impl Session {
             return Ok(known.ids());
         }
         if let Some(known) = open.clone() {
-            match reopen(channel, calls, &known).await {
+            match open_or_resume(channel, calls, &known).await {
                 Ok(now) => return Ok(open.insert(now).ids()),
                 Err(status) if !is_session_ended(&status) => return Err(status),
                 Err(status) => {
@@ -364,7 +365,7 @@ impl Session {
                 .concat()
         );
         let holder = Bytes::copy_from_slice(&random_bytes(random));
-        let now = reopen(
+        let now = open_or_resume(
             channel,
             calls,
             &Open {
@@ -379,7 +380,7 @@ impl Session {
     }
 }
 
-async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open, Status> {
+async fn open_or_resume(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open, Status> {
     let request = v1::OpenProducer {
         namespace: calls.namespace(),
         session: known.name.clone(),
@@ -400,7 +401,7 @@ async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open,
 
 /// Whether the server rejects a request for `reason` before it checks for duplicates. After such a
 /// rejection, an earlier attempt may still have been applied.
-fn is_from_admission(reason: &Reason) -> bool {
+fn is_rejected_before_dedup(reason: &Reason) -> bool {
     matches!(
         reason,
         Reason::NoSpace

@@ -161,7 +161,7 @@ impl Commits {
 /// Runs one commit stream, and answers every transaction that is queued for it.
 async fn run(grpc: TransactionsClient<Channel>, mut waiting: mpsc::UnboundedReceiver<Job>) {
     let mut sent = VecDeque::new();
-    let Err(status) = exchange(grpc, &mut waiting, &mut sent).await else {
+    let Err(status) = drive_stream(grpc, &mut waiting, &mut sent).await else {
         return;
     };
     let mut unsent = Vec::new();
@@ -175,7 +175,7 @@ async fn run(grpc: TransactionsClient<Channel>, mut waiting: mpsc::UnboundedRece
     }
 }
 
-async fn exchange(
+async fn drive_stream(
     mut grpc: TransactionsClient<Channel>,
     waiting: &mut mpsc::UnboundedReceiver<Job>,
     sent: &mut VecDeque<Vec<Answer>>,

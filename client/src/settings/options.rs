@@ -85,8 +85,8 @@ impl SubscriptionOptions {
         }
     }
 
-    /// Runs the server's checks locally. Call it before creating a subscription, so that the
-    /// subscription is not created and its options then refused.
+    /// Runs the server's checks locally. Call it before creating a subscription. Otherwise the
+    /// server may create the subscription and then refuse its options.
     ///
     /// # Errors
     /// [`Error::Config`], which names the option.

@@ -9,7 +9,7 @@ use super::spec::QueueSpec;
 use super::subscription::{OnFull, SubscriptionSettings};
 use crate::error::Error;
 
-/// Queue settings. Unset fields use the defaults. [`QueueSpec`] also has the newer ones.
+/// Queue settings. Unset fields use the defaults. Newer settings exist only in [`QueueSpec`].
 ///
 /// ```no_run
 /// # use std::time::Duration;

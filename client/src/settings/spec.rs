@@ -1,4 +1,4 @@
-//! The description of a queue, in a type that can gain settings.
+//! [`QueueSpec`]: all settings of a queue. Later releases can add settings to it compatibly.
 
 use std::time::Duration;
 

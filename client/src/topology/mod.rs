@@ -1,4 +1,4 @@
-//! Manages exchanges, bindings and queues with options.
+//! Manages exchanges, bindings, and the queues that have [`QueueOptions`].
 
 mod types;
 
@@ -16,8 +16,9 @@ pub use types::{
     Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit,
 };
 
-/// Manages exchanges, bindings and queues with options. Any call may also fail with
-/// [`Error::NoLeader`], and a change with [`Error::Unknown`].
+/// Manages exchanges, bindings, and the queues that have [`QueueOptions`]. Besides the errors that
+/// it lists, any call may fail with [`Error::NoLeader`]. A call that changes something may also
+/// fail with [`Error::Unknown`].
 ///
 /// ```no_run
 /// # use quorate_client::{Binding, Client, Error, Exchange, ExchangeKind, Message};
@@ -55,7 +56,8 @@ impl Topology {
             .await
     }
 
-    /// [`Self::declare_queue`] with all settings of a queue, which must not have partitions.
+    /// Like [`Self::declare_queue`], but takes the settings as a [`QueueSpec`]. The spec must not
+    /// have partitions.
     ///
     /// # Errors
     /// Same as [`Self::declare_queue`]; [`Error::Config`] if it has partitions.
@@ -126,7 +128,7 @@ impl Topology {
         })
     }
 
-    /// Restarts the time after which an unused queue expires.
+    /// Restarts the queue's expiry timer; see [`QueueOptions::expires`].
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
@@ -200,7 +202,7 @@ impl Topology {
             .ok_or_else(|| Error::Protocol("the response has no exchange".into()))
     }
 
-    /// Lists the exchanges by name.
+    /// Lists the exchanges, sorted by name.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`.
@@ -260,8 +262,8 @@ impl Topology {
         self.bindings(exchange, false, false).await
     }
 
-    /// Lists an exchange's stopped bindings. A binding stops routing when none of its owners has
-    /// the permissions that it needs.
+    /// Lists an exchange's stopped bindings. A binding stops routing when none of the users who own
+    /// it has the required permissions.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`.

@@ -67,7 +67,8 @@ pub struct DeclaredQueue {
     pub info: QueueInfo,
     /// Its options.
     pub options: QueueOptions,
-    /// The consumers of its `default` subscription that are not passive.
+    /// The number of consumers of its `default` subscription, not counting
+    /// [passive](crate::ConsumerBuilder::passive) ones.
     pub consumers: u32,
 }
 
@@ -152,7 +153,7 @@ pub struct Binding {
     pub to_exchange: bool,
     /// The key or pattern.
     pub key: String,
-    /// What a headers exchange compares. `None` matches any value.
+    /// The headers that a headers exchange looks for in a message. `None` matches any value.
     pub headers: BTreeMap<String, Option<String>>,
     /// One matching header is enough.
     pub match_any: bool,
