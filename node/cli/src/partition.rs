@@ -161,8 +161,9 @@ pub(super) async fn all_partitions_of(client: &Client, queue: &str) -> Result<Ve
     Ok(Part::all(client, count_partitions(client, queue).await?))
 }
 
-/// Warns about a queue's unresponsive partitions, unless they are the same ones as in `known`.
-/// Stores them in `known` for the next call.
+/// Warns about a queue's unresponsive partitions. `known` holds the partitions that were
+/// unresponsive at the previous call, and is updated. If they have not changed, there is no
+/// warning.
 pub(super) async fn warn_if_missing(
     client: &Client,
     queue: &str,
@@ -270,8 +271,8 @@ pub(super) struct OfNamespace {
 }
 
 impl OfNamespace {
-    /// A client for the partition in `--partition`. Warns if the namespace has several and none was
-    /// given.
+    /// A client for the partition in `--partition`. Warns if that option is missing although the
+    /// namespace has several partitions.
     pub(super) async fn bind(self, client: Client) -> Client {
         if let Some(number) = self.partition {
             return client.partition(number);
@@ -310,8 +311,8 @@ pub(super) async fn warn_on_first_data_shard<T>(
     let layout = client.cluster().layout().await;
     let had_none = layout.is_ok_and(|layout| layout.shards.iter().all(|shard| shard.id == 0));
     let outcome = Box::pin(change).await;
-    // Check even after a failure, since the change may still have created some shards. Look at the
-    // namespaces, because the layout could be stale.
+    // Check even after a failure, since the change may still have created some shards. Find the
+    // shards in the list of namespaces, because the cluster layout could be stale.
     if had_none
         && let Ok(namespaces) = client.namespaces().list_details().await
         && namespaces

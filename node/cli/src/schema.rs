@@ -288,7 +288,7 @@ async fn delete(args: Delete) -> Result<(), Failure> {
     } = args;
     let schemas = options.connect().await?.schemas();
     let mut deleted = schemas.delete(&subject, number).await;
-    // The versions may be deleted already.
+    // The versions may be soft-deleted already. They can still be deleted permanently.
     let is_unknown = |error: &quorate_client::Error| error.reason() == Some(&Reason::UnknownSchema);
     if permanent && deleted.as_ref().err().is_none_or(is_unknown) {
         deleted = schemas.delete_permanently(&subject, number).await;

@@ -429,7 +429,8 @@ fn state_name(shard: &ShardInfo) -> &'static str {
     }
 }
 
-/// The namespaces in a shard, with the partitions that are there if the namespace has several.
+/// The namespaces in a shard. A partitioned namespace is listed with the partitions that this shard
+/// holds.
 fn namespaces<'a>(shard: &'a ShardInfo, layout: &Layout) -> BTreeMap<&'a str, Vec<u32>> {
     let everywhere = layout
         .shards

@@ -178,7 +178,7 @@ pub(crate) async fn login(args: Login) -> Result<(), Failure> {
                 .all(|other| other.token_file.as_ref() != Some(old))
         })
         .map(PathBuf::from);
-    // Delete only the previous login's token file, and only if no other context uses it.
+    // Delete the old token file only if an earlier login created it and no other context uses it.
     if let Some(old) = old.filter(|old| old.parent() == Some(&dir)) {
         let _ = fs::remove_file(old); // the token expires anyway
     }

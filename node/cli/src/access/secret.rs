@@ -29,8 +29,8 @@ impl To {
         }
     }
 
-    /// Saves a token and registers it with the cluster. The token is kept if the outcome is
-    /// unknown.
+    /// Saves a token and registers it with the cluster. The token is kept if the outcome of the
+    /// registration is unknown.
     pub(crate) async fn save_and_register(
         &self,
         token: &Token,

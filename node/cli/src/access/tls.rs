@@ -139,8 +139,8 @@ pub(crate) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(),
 }
 
 /// Issues a certificate with the CA in `dir`, and returns the cluster's name. With `hosts`, it is a
-/// certificate for nodes reachable there; otherwise for a client. `named` lists the nodes or the
-/// user.
+/// certificate for the nodes in `named`, valid for those hosts. Without `hosts`, it is a client
+/// certificate for the user in `named`.
 pub(crate) fn issue_certificate(
     dir: &Path,
     name: &str,

@@ -106,8 +106,8 @@ impl Object {
     }
 }
 
-/// A credential provider that rejects credentials with control characters. It checks what a
-/// metadata or token service returns; the `AWS_…` variables are checked separately.
+/// A credential provider that rejects credentials with control characters. It checks the
+/// credentials from a metadata or token service. The `AWS_…` variables are checked separately.
 #[derive(Debug)]
 struct Checked(AwsCredentialProvider);
 

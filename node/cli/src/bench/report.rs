@@ -85,6 +85,7 @@ impl Report {
         }
     }
 
+    /// Returns messages per second and megabytes per second.
     fn rates(&self) -> (f64, f64) {
         let per_second = self.messages as f64 / self.seconds;
         (per_second, per_second * self.size as f64 / 1e6)

@@ -25,7 +25,8 @@ use super::plan::{Fault, Kind, Plan};
 use super::stage::{POLL, Sessions, Stage};
 use super::timeline::{Kind as Event, Place, Timeline};
 
-/// While workers are paused, the longest wait for their replacements' first acknowledgement.
+/// While workers are paused, the longest wait for the first acknowledgement by a replacement
+/// worker.
 const TAKEOVER_MAX: Duration = Duration::from_secs(8);
 /// How long replacement workers may run after their first acknowledgement, before the paused
 /// workers are resumed.
@@ -142,8 +143,8 @@ impl Faults {
         self.timeline.lock().add(Event::Note, text, Vec::new());
     }
 
-    /// Counts the messages that can trigger each kind of fault. Starts a fault that is due, unless
-    /// another fault is active.
+    /// Adds the counts in `occurred` to the trigger counts of the waiting faults. Starts a fault
+    /// that is due and returns its kind, unless another fault is active.
     fn trigger(
         &self,
         occurred: &[(Kind, usize)],
@@ -214,7 +215,7 @@ impl Faults {
         self.acknowledgements
             .fetch_add(is_ack.into(), Ordering::Relaxed);
         // Fake a full queue only on a write's first attempt. A refusal promises that nothing was
-        // stored, and for a retry an earlier attempt may have been stored.
+        // stored, but a retried write may have been stored by an earlier attempt.
         let fillable = write
             .queue_to_report_full(state)
             .filter(|_| is_first_attempt);
@@ -368,7 +369,7 @@ impl Faults {
             "workers paused past their leases; replacements started",
             held,
         );
-        // Reset all client connections, since those of the paused workers would otherwise have to
+        // Reset all client connections, to avoid waiting for the paused workers' connections to
         // time out. Running clients reconnect.
         let sessions = stage.sessions();
         let since = Instant::now();

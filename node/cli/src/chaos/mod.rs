@@ -30,8 +30,8 @@ use trial::Trial;
 
 const TIMEOUT: &str = "2m";
 const REPORT_DIR: &str = "quorate-chaos";
-/// Time allowed for cleanup and the report after a signal. Unread output could otherwise block the
-/// exit forever.
+/// Time allowed for cleanup and the report after a signal. Without this limit, a write to an output
+/// that nobody reads could block the exit forever.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a reduced plan is run again, to see how reliably it fails.
 const CONFIRMATIONS: u32 = 2;
@@ -252,8 +252,8 @@ impl Search {
         Ok(trial)
     }
 
-    /// Looks for a smaller plan that fails in the same way. It tries no faults, each fault alone,
-    /// and then the plan with one fault left out.
+    /// Looks for a smaller plan that fails in the same way. It tries an empty plan, then each fault
+    /// alone, and then the plan with one fault left out.
     async fn reduce(&mut self, failed: &mut Trial) -> Result<(), Failure> {
         let all = failed.injected.0.clone();
         let alone = std::iter::once(Vec::new()).chain(all.iter().map(|fault| vec![fault.clone()]));

@@ -196,7 +196,8 @@ impl Write {
     }
 
     /// A queue that the `FillQueue` fault may report as full. If the command also settles messages,
-    /// any target queue qualifies. Otherwise only a queue that rejects publishes at its limit does.
+    /// any queue that it publishes to qualifies. Otherwise the queue must be one that rejects
+    /// publishes when full.
     pub(super) fn queue_to_report_full(&self, state: &State) -> Option<&str> {
         let rejects = |queue: &str| {
             read::queue(&state.read(), &self.namespace, queue)
@@ -272,8 +273,8 @@ impl Write {
             (0..u64::from(count)).map(move |at| (first != 0).then_some((first + at, duplicate)))
         };
         let positions = Vec::from_iter(positions.iter().flat_map(each));
-        // If routing gave this queue only some of the batch's messages, it is not known which.
-        // Their contents are then recorded later, on delivery.
+        // If routing gave this queue only some of the batch's messages, the reply does not say
+        // which. Their contents are then recorded later, on delivery.
         let batch = self
             .batches
             .get(*nth as usize)

@@ -143,7 +143,8 @@ impl Fault {
         }
     }
 
-    /// Whether a workflow step with this name and occurrence triggers the fault.
+    /// Whether this workflow step triggers the fault. `step` is the step's name, with an optional
+    /// occurrence number, as in `reserve#2`.
     pub(super) fn is_aimed_at(&self, step: &str) -> bool {
         let base = step.rsplit_once('#').map_or(step, |(base, _)| base);
         self.step

@@ -15,9 +15,9 @@ use rustix::process::{
 use tempfile::TempDir;
 
 /// A shell script that starts a watchdog in the process group, then execs the command with the
-/// random marker `$1` in its environment. The watchdog waits for this process to close its pipe, or
-/// to die. It then kills the marked processes and the group. While the watchdog lives, no other
-/// process can get the group's id.
+/// random marker `$1` in its environment. The watchdog waits until `quorate` closes the pipe to it
+/// or dies. It then kills the group and every process that has the marker. While the watchdog
+/// lives, no other process can get the group's id.
 const WRAPPER: &str = r#"exec 3<&0 </dev/null
 ( (trap '' HUP INT TERM; read -r _ <&3
    kill -s KILL $(grep -lsF "$1" /proc/[0-9]*/environ | cut -d/ -f3) 0) >/dev/null 2>&1 & )

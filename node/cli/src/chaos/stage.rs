@@ -17,7 +17,7 @@ use super::gateway::Gateway;
 use super::process::{self, Environment, Group};
 
 pub(super) const POLL: Duration = Duration::from_millis(20);
-/// A running client reconnects within this time. A consumer session that still has no stream
+/// A running client reconnects within this time. A consumer session that is still disconnected
 /// afterwards belongs to a dead worker.
 const RECONNECT: Duration = Duration::from_millis(700);
 
@@ -170,9 +170,10 @@ impl Stage {
         )
     }
 
-    /// Ends those of `sessions` whose worker is gone, without waiting for the session timeout.
-    /// Their messages do not count a failed attempt. An HTTP receive has no stream to lose, so its
-    /// lease simply expires.
+    /// Ends each session in `sessions` that is still disconnected `RECONNECT` after `since`,
+    /// without waiting for the session timeout. This does not count as a failed attempt for the
+    /// session's messages. The session of an HTTP receive is never marked as disconnected, so its
+    /// leases run until they expire.
     pub(super) async fn end_abandoned(&self, sessions: &Sessions, since: Instant) {
         sleep(RECONNECT.saturating_sub(since.elapsed())).await;
         for (_, shard) in self.nodes.leaders() {

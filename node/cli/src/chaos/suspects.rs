@@ -6,7 +6,8 @@ use super::timeline::{Content, Kind, Place, Reason, Timeline};
 
 const REPEATED_MAX: usize = 4;
 /// The report also shows messages that a fault targeted, but that were not redelivered or
-/// duplicated. This many are always allowed, and more if few messages were repeated.
+/// duplicated. This is the limit on their number, unless the repeated messages leave more of the
+/// `REPEATED_MAX` places unused.
 const OTHERS_MAX: usize = 2;
 
 /// Chooses the messages that the report follows. Redelivered and duplicated messages come first.

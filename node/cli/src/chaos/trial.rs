@@ -37,7 +37,7 @@ pub(super) struct Trial {
     pub status: Option<u8>,
     pub took: Duration,
     pub timeline: Timeline,
-    /// The tail of each command's output, starting with the check.
+    /// The tail of each command's output. The check's output comes first.
     pub outputs: Vec<(String, String)>,
     /// The log names of the workers that exited by themselves.
     pub exited: Vec<String>,

@@ -1,5 +1,5 @@
-//! The part of `quorate cluster rebalance` that concerns load: describes it, and runs the proposed
-//! splits.
+//! The part of `quorate cluster rebalance` that describes the nodes' load and runs the proposed
+//! shard splits.
 
 use quorate_client::{Client, ClusterLoad, Layout, ProposedSplit};
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! `quorate cluster rebalance`: shows, pauses or awaits balancing, and runs the splits that help.
+//! `quorate cluster rebalance`: shows, pauses or awaits balancing, and splits shards to relieve
+//! overloaded nodes.
 
 use quorate_client::{ClusterLoad, Layout, PlannedMove, ShardInfo};
 use serde_json::json;
@@ -69,7 +70,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         layout = cluster.layout().await?;
     }
     if args.wait {
-        // During an election a shard is missing from the planned moves, so wait for leaders too.
+        // No moves are planned for a shard during its election, so also wait until every shard has
+        // a leader.
         let is_calm = |now: &Layout| {
             now.shards
                 .iter()
@@ -80,7 +82,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         })
         .await?;
     }
-    // The load is optional: fetching it needs admin rights, a leader and nodes that report it.
+    // The load figures are optional. Fetching them needs admin rights, a leader, and nodes that
+    // report their load.
     let has_leader = layout.shards.first().is_some_and(|it| it.leader.is_some());
     let load = match has_leader {
         true => client.with_timeout(LOOKUP_MAX).cluster().load().await.ok(),
@@ -92,8 +95,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Whether a planned move will run. Even while balancing is paused, shard 0 keeps its voters,
-/// missing replicas are added and leaving nodes are vacated.
+/// Whether a planned move will run. Some moves run even while balancing is paused: moves of shard
+/// 0, moves that add a missing replica, and moves of a replica off a leaving node.
 fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
     let is_leaving = |name: &String| {
         layout

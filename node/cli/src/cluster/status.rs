@@ -14,8 +14,8 @@ use crate::units::{human_size, ms};
 
 /// Exit code when a shard has no quorum, for scripts.
 const NO_QUORUM: u8 = 4;
-/// The smallest clock skew that the text output reports. Smaller skew is shown only in JSON,
-/// because it may partly be the answering node's lag.
+/// The smallest clock skew that the text output reports. A smaller value is shown only in JSON,
+/// because part of it may be the answering node's lag rather than real skew.
 const CLOCK_SHOWN_MS: u64 = 5000;
 
 pub(crate) async fn run(

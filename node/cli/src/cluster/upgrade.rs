@@ -38,7 +38,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let mut upgrade = Upgrade::of(&cluster.version().await?);
     if matches!(subcommand, Cmd::Finalize { .. }) {
         // Name the target version explicitly, so that a member on the old release causes an error.
-        // A member that has just restarted may not have recorded its supported versions yet.
+        // If no higher version is known, let the cluster choose: a member that has just restarted
+        // may not have recorded its supported versions yet.
         let target = (upgrade.target > upgrade.active).then_some(upgrade.target);
         upgrade.active = cluster.raise_version(target).await?;
         upgrade.target = upgrade.target.max(upgrade.active);

@@ -105,7 +105,8 @@ fn shard_suffix(shard: u32) -> String {
 }
 
 /// Selects the named node's replicas, or all replicas if no node is named. In the second case every
-/// replica must be reachable, because maintenance takes a replica out of service and may stop it.
+/// replica must be reachable, because maintenance takes one more replica out of service and may
+/// stop that replica.
 async fn select_replicas(
     cluster: &Cluster,
     name: Option<String>,

@@ -76,7 +76,8 @@ section! {
 }
 
 impl Document {
-    /// Fetches the cluster's definitions: all of them, or only those needed to compare with `like`.
+    /// Fetches the cluster's definitions. If a document `like` is given, fetches only the
+    /// definitions needed for a comparison with that document.
     pub(super) async fn fetch(client: &Client, like: Option<&Document>) -> Result<Self, Failure> {
         let mut all = Self::default();
         for found in client.namespaces().list().await? {

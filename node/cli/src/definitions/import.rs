@@ -87,9 +87,10 @@ pub(crate) async fn run(
     }
 }
 
-/// Applies the plan's steps. Quotas on queues and subscriptions are returned in `later`, for the
-/// caller to set last. Setting them earlier could block the import: a namespace may already exceed
-/// them, and a new queue briefly has a `default` subscription.
+/// Applies the plan's steps. A namespace's quotas on the number of queues and subscriptions are
+/// returned in `later`, for the caller to set last. Setting them earlier could block the import:
+/// the namespace may already exceed them, and a new queue briefly has an extra `default`
+/// subscription.
 async fn apply(
     client: &Client,
     steps: Vec<Step>,
@@ -135,8 +136,8 @@ async fn apply(
     Ok(())
 }
 
-/// The size limit of a definitions file, far above the export of a cluster with the most queues
-/// allowed.
+/// The size limit of a definitions file. It is far above the size of an export with the maximum
+/// number of queues.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 fn read(file: &str) -> Result<Document, Failure> {
@@ -163,9 +164,9 @@ fn read(file: &str) -> Result<Document, Failure> {
     })
 }
 
-/// The YAML parser's limits for a file of this size. The parser's defaults refuse ordinary files.
-/// These limits only stop YAML aliases from expanding a small file beyond what a namespace's queues
-/// could need.
+/// The YAML parser's limits for a file of this size. The parser's default limits are too low for
+/// ordinary files. These limits only stop YAML aliases from expanding a small file further than the
+/// maximum number of queues in a namespace could need.
 fn parser_limits(bytes: usize) -> serde_saphyr::Options {
     const EVENTS_PER_QUEUE: usize = 200;
     let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;

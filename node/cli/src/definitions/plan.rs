@@ -57,11 +57,11 @@ pub(super) enum Action {
     CreateSubscription(SubscriptionSettings),
     UpdateSubscription(SubscriptionSettings),
     SetLimits(quorate_client::SubscriptionOptions),
-    /// Deletes a new queue's `default` subscription, if the file lists only others.
+    /// Deletes a new queue's `default` subscription, if the file lists only other subscriptions.
     DeleteSubscription,
     ImportSchema(Schema, SchemaVersion),
-    /// Sets the schema compatibility level of the subject in the step's path, or else of the
-    /// namespace.
+    /// Sets the schema compatibility level of the subject in the step's path. If the path has no
+    /// subject, sets the namespace's level.
     SetCompatibility(Compatibility),
     CreateUser,
     Grant(Grant),
@@ -183,8 +183,9 @@ fn check_partition_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(),
     }
 }
 
-/// Finds existing subscriptions that the file omits, although it lists other subscriptions of the
-/// same queue. An import keeps them, so they go on retaining messages.
+/// Finds existing subscriptions that are missing from their queue's list of subscriptions in the
+/// file. Queues without such a list are skipped. An import keeps these subscriptions, so they go on
+/// retaining messages.
 pub(super) fn unlisted_subscriptions(existing: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {

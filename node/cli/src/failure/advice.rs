@@ -110,8 +110,8 @@ pub(crate) fn adapt_hint(mut failure: Failure, typed: &Invocation<'_>) -> Failur
         Some("UNKNOWN_NAMESPACE") if hidden.is_some() => {
             Some("check --namespace and --partition; `quorate namespace list` shows the partitions".into())
         }
-        // These subcommands can send several requests. The requests after the one in transit were
-        // not sent.
+        // These subcommands can send several requests. One request is committed but has not reached
+        // all partitions, and the later requests were not sent.
         Some("IN_TRANSIT") if matches!(typed.subcommand[..], ["import"] | ["queue" | "sub", "create" | "update"]) => {
             Some("run the command again when all partitions are available, to complete it; that is safe".into())
         }

@@ -81,7 +81,8 @@ fn unknown_name<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown
     })
 }
 
-/// Lists the existing names. Returns none on error, so that the original failure is still reported.
+/// Lists the existing names. Returns an empty list on error, so that the original failure is still
+/// reported.
 async fn list_names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) -> Vec<String> {
     let Ok(client) = options.client_with_max_timeout(LIST_TIMEOUT) else {
         return Vec::new();

@@ -105,7 +105,7 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
 }
 
 /// Fails if this shard holds partitions of the namespace, but not partition 0. Without
-/// `--partition`, the namespace's queues would seem not to exist.
+/// `--partition` the command reads partition 0, so the namespace's queues would seem not to exist.
 fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
     let all = overview::namespaces(rows)?;
     let own = all
@@ -114,8 +114,8 @@ fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failur
         .filter(|(name, _)| *name == namespace);
     let mut held = Vec::from_iter(own.map(|(_, number)| number.unwrap_or(0)));
     held.sort_unstable();
-    // Every shard has a namespace called `default`. Count a namespace as partition 0 only if it has
-    // queues.
+    // Every shard has a namespace called `default`, so the name alone does not show that partition
+    // 0 is here. Require the namespace to have queues too.
     let has_first = held.first() == Some(&0) && !read::queues(rows, namespace, "", 1)?.0.is_empty();
     held.retain(|number| *number > 0);
     if has_first || held.is_empty() {

@@ -1,4 +1,4 @@
-//! Prints what a stopped node's shard has yet to relay to other partitions.
+//! Prints the data that a stopped node's shard has not yet relayed to other partitions.
 
 use bytes::Bytes;
 use quorate_machine::command::{Cargo, Join, StepOutcome};

@@ -99,8 +99,8 @@ pub(crate) async fn list_parked(
     Ok(())
 }
 
-/// Counts parked messages. With `alone`, excludes messages that are parked only behind an earlier
-/// parked message with the same key.
+/// Counts parked messages. If `alone` is set, skips each message that is parked only because an
+/// earlier message with the same key is parked.
 pub(crate) async fn count_parked(
     parts: &[Part],
     queue: &str,

@@ -20,8 +20,8 @@ use crate::partition::{OfQueue, position_text, warn_if_missing, with_partition};
 use crate::stop::Stop;
 use crate::units::{duration, size};
 
-/// The most output that is written, flushed and acknowledged as one batch of messages. This much
-/// fits in a pipe, even if its reader is slow.
+/// The maximum size of the output for one batch of messages. A batch is written, flushed and
+/// acknowledged as a whole. This much fits in a pipe's buffer, even if the reader is slow.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// How often a partitioned queue is checked for partitions that are down.
@@ -384,8 +384,8 @@ impl Run<'_> {
     }
 }
 
-/// Keeps extending the leases of the `held` deliveries, and of those buffered in `waiting`, until
-/// dropped.
+/// Keeps extending the leases of the `held` deliveries, and of the deliveries buffered in the
+/// consumer `waiting`. Runs until the future is dropped.
 async fn extend_leases(
     lease: Duration,
     held: &[&[Delivery<Bytes>]],

@@ -64,8 +64,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             duplicate,
         } in receipts
         {
-            // The publish was sent to partition 0. Position 0 means that the message was relayed
-            // from there to its own partition.
+            // The publish was sent to partition 0. Position 0 means that the message belongs in
+            // another partition and was relayed there.
             let partition = if position == 0 {
                 of_message(&key, &id, partitions)
             } else {

@@ -1,5 +1,5 @@
-//! `quorate explain`: reports why a subscription is not delivering messages, or not delivering
-//! more.
+//! `quorate explain`: reports why a subscription delivers no messages, or what limits its
+//! deliveries.
 
 use quorate_client::{Client, Obstacle};
 use serde_json::{Map, Value, json};
@@ -75,8 +75,8 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Why one partition is not delivering, as lines of text. A line about an obstacle also has its
-/// JSON.
+/// Explains why one partition is not delivering, as lines of text. A line that describes an
+/// obstacle is paired with that obstacle's JSON.
 fn findings(
     answer: Result<(Vec<Obstacle>, u64), Failure>,
     part: &Part,

@@ -213,7 +213,7 @@ impl Screen {
 }
 
 /// Adds the escape codes that draw a frame over the previous one, and clips the text to the
-/// terminal. To avoid flicker, only what the new text does not overwrite is cleared.
+/// terminal. To avoid flicker, the new text overwrites the old, and only the remainder is cleared.
 fn as_redraw(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
     let lines: Vec<&[u8]> = text
         .strip_suffix(b"\n")

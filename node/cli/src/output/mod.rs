@@ -64,7 +64,7 @@ pub(super) fn print_json(value: &Value) -> Result<(), Failure> {
     print_bytes_line(json_line(value).as_bytes())
 }
 
-/// Reports a successful change to a named item.
+/// Reports a successful change to the item `name`.
 pub(super) fn print_done(name: &str, what: &str, format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => print_json(&serde_json::json!({ "name": name })),

@@ -212,7 +212,7 @@ fn is_set<T: Default + PartialEq>(value: &T) -> bool {
     *value != T::default()
 }
 
-/// The settings that `queue show` adds to those that every command prints.
+/// The queue settings that only `queue show` prints.
 pub(super) fn extra_settings_json(spec: &QueueSpec) -> Map<String, Value> {
     let all = [
         // generated: shown queue compression..

@@ -69,7 +69,7 @@ impl OptionFlags {
         ))
     }
 
-    /// Rejects a `--key-level` that one of the `--topic` filters cannot have.
+    /// Rejects a `--key-level` that exceeds the number of levels in one of the `--topic` filters.
     pub(super) fn check_key_level(&self) -> Result<(), Failure> {
         let level = self.key_level.map_or(0, usize::from);
         let is_short = |it: &&String| !it.ends_with('#') && it.split('/').count() < level;

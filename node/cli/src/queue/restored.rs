@@ -14,7 +14,7 @@ pub(super) fn is_unknown_queue(error: &Error) -> bool {
     error.reason() == Some(&Reason::UnknownQueue)
 }
 
-/// The warning for a partition that lacks a queue, worded to follow the partition's name.
+/// The warning for a partition that lacks a queue. The caller puts the partition's name before it.
 pub(super) fn missing_queue_text(queue: &str, partitions: u32) -> String {
     format!(
         "lacks the queue {queue:?}. {CAUSE}: {}",
@@ -58,8 +58,8 @@ pub(super) fn warn_if_partitions_lack_queues(queues: &[QueueDetails]) {
     }
 }
 
-/// Warns about queues for which another shard knows more partitions than partition 0 does. `only`
-/// limits the check to one queue.
+/// Warns about each queue that has a higher partition count in another shard than in partition 0.
+/// `only` limits the check to one queue.
 pub(super) async fn warn_if_partition_counts_differ(client: &Client, only: Option<&str>) {
     for (what, action) in partition_count_warnings(client, only).await {
         warn(&format!("{what}. {CAUSE}: {action}"));
@@ -130,7 +130,8 @@ async fn partition_count_warnings(client: &Client, only: Option<&str>) -> Vec<(S
         .unwrap_or_default()
 }
 
-/// A better failure for an unknown queue or subscription, if only some partitions lack it.
+/// If a queue or subscription is unknown in only some partitions, returns a failure that explains
+/// this.
 pub(crate) async fn explain_failure(
     failure: &Failure,
     client: &Client,

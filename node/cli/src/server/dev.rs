@@ -444,8 +444,9 @@ fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
         config.peer_addr = addr(LOOPBACK, ports[1]);
         config.http_addr = addr(args.listen, ports[2]);
         config.insecure = args.insecure;
-        // Always list a host, because that turns on the `Host` header check. A container's port is
-        // often published on loopback, and DNS rebinding could reach it there.
+        // Always list a host, because that turns on the `Host` header check. The check is needed in
+        // a container too: its port is often published on the host's loopback address, where DNS
+        // rebinding could reach it.
         config.http.hosts = [&args.http_hosts[..], &["localhost".into()]].concat();
         config.http.cors_origins.clone_from(&args.http_cors_origins);
         config.bootstrap = bootstrap.clone();

@@ -62,8 +62,9 @@ impl Transport for Fallback {
         let mut own = self.inner.connect(addr);
         let Some(fallback) = fallback else { return own };
         let inner = self.inner.clone();
-        // Never return the fallback host's error. A refused connection to a peer starts an
-        // election, and a Kubernetes Service without endpoints also refuses connections.
+        // Never return the fallback host's error as it is. Raft starts an election when a peer
+        // refuses a connection, but a refusal by the fallback host may only mean that the
+        // Kubernetes Service has no endpoints.
         Box::pin(async move {
             match tokio::time::timeout(HEAD_START, &mut own).await {
                 Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => {

@@ -20,7 +20,8 @@ const MOVED_MODULES: [(&str, &str); 5] = [
     ("quorate_node::edge", "quorate_net"),
     ("quorate_node::edge::grpc", "quorate_grpc"),
 ];
-/// The submodules in which to look for a log target whose module has moved to another crate.
+/// The submodules that may now contain a moved module. A level for the module's old path is applied
+/// under each of them.
 const SERVICE_GROUPS: [&str; 6] = [
     "",
     "::access",
@@ -82,8 +83,8 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
         .map(with_aliases)
 }
 
-/// Applies the log levels set for `quorate_node` and its former modules to the crates that this
-/// code has moved to.
+/// Some modules have moved from `quorate_node` to other crates. Applies the log levels set for
+/// their old paths, or for `quorate_node`, to their new paths.
 fn with_aliases(given: Targets) -> Targets {
     let mut all = given.clone();
     for (old, new) in MOVED_MODULES {

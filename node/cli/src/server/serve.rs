@@ -129,8 +129,8 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Returns the failure for a fatal error. A removed node in a new pod first prepares its directory
-/// for rejoining.
+/// Returns the failure for a fatal error. If the node was removed from the cluster and now runs in
+/// a new pod, first prepares its data directory for rejoining.
 async fn handle_fatal(config: &Config, why: &Fatal) -> Result<(), Failure> {
     let begin_anew = async || pod::begin_anew(config).map_err(StartError::from);
     if matches!(why, Fatal::Removed { .. }) && retry_while_in_use(begin_anew).await? {
@@ -255,7 +255,7 @@ fn invalid_settings(e: settings::Error) -> Failure {
     Failure::usage(e.to_string(), action)
 }
 
-/// Appended to hints that take a data directory out of service.
+/// Appended to hints that tell the user to stop using a data directory.
 const KEEP_DIRECTORY_HINT: &str = "Keep the old directory: it may hold the last copy of messages, unless `quorate cluster status` \
                     shows all voters of every shard and none was recovered or restored since. `quorate inspect` \
                     can extract them";

@@ -276,8 +276,8 @@ impl Settings {
         }
     }
 
-    /// The hash of the token that creates the first user. A missing file is assumed to have been
-    /// used already, and yields a hash that no token matches.
+    /// The hash of the token that creates the first user. If the token file is missing, the token
+    /// is assumed to have been used already, and the result is a hash that no token matches.
     fn first_token_hash(&self) -> Result<Option<[u8; 32]>, Invalid> {
         let key = "first-token-file";
         let Some((path, _)) = self.0.get(key) else {

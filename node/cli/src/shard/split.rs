@@ -144,8 +144,8 @@ pub(crate) async fn spread(
         ));
     }
     while let Some(moving) = next_to_move(&placed, shards as usize) {
-        // Splits need format version 7. On an older version, only warn if the partitions already
-        // span several shards. Earlier releases accepted such a request, so it must not fail.
+        // Splits need format version 7. On an older version, if the partitions already span several
+        // shards, warn instead of failing. Earlier releases accepted such a request.
         let is_spread = placed.iter().any(|shard| *shard != placed[0]);
         if is_spread && cluster.version().await?.active < SPLITS_VERSION {
             warn("existing partitions stay in their shards until the upgrade is finalized");
@@ -171,9 +171,9 @@ pub(crate) async fn split_and_wait(
     }
 }
 
-/// Chooses the partitions to move to the next new shard, or `None` if there are enough shards. They
-/// are taken at even intervals from the fullest shard, so that even a queue with few partitions is
-/// spread.
+/// Chooses the partitions to move to the next new shard, or `None` if there are enough shards. The
+/// partitions are taken at even intervals from the fullest shard, so that even a queue with few
+/// partitions spans several shards.
 fn next_to_move(placed: &[u32], shards: usize) -> Option<Vec<usize>> {
     let mut by_shard = BTreeMap::<u32, Vec<usize>>::new();
     for (partition, shard) in placed.iter().enumerate() {

@@ -28,7 +28,7 @@ pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     })
 }
 
-/// Returns `rules` with the `named` rules applied.
+/// Returns `rules`, changed by the `--forward` rules in `named`.
 pub(super) fn apply_rules(named: &[Rule], mut rules: Forward) -> Forward {
     for rule in named {
         for event in &rule.events {

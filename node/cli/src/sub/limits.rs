@@ -67,7 +67,7 @@ impl LimitFlags {
             || self.max_concurrency.is_some_and(|limit| limit > 0)
     }
 
-    /// Like [`Self::check`], for a partitioned queue.
+    /// Rejects rate and concurrency limits, which a partitioned queue cannot have.
     pub(crate) fn check_partitioned(&self) -> Result<(), Failure> {
         if !self.has_delivery_limits() {
             return Ok(());

@@ -18,7 +18,7 @@ use crate::units::{format_age, ms, rfc3339};
 
 /// The longest value that the table shows, in characters.
 const VALUE_CHARS: usize = 60;
-/// The maximum number of a run's unfinished steps to check for what blocks them.
+/// The maximum number of unfinished steps per run that are checked for obstacles.
 const LOOKUPS_MAX: usize = 8;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -54,7 +54,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     args.watch.show(&args.options, render).await
 }
 
-/// Describes what blocks a workflow run, other than the things that the run itself is waiting for.
+/// Describes what blocks a workflow run: an earlier run with the same key, a missing worker or a
+/// stuck step. The run's own waits do not count.
 async fn obstacles(client: &Client, found: &RunDetails) -> Vec<String> {
     let mut all = Vec::new();
     if found.run.state.is_finished() {

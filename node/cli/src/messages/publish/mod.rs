@@ -116,9 +116,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     .bind(&client, &args.queue)
     .await?;
     let queue = part.client.raw_queue(&args.queue);
-    // With `end_with_refusal`, all messages are sent through one partition, and positions in other
-    // partitions are not reported. Turn it off for a single message, so that its position can be
-    // printed.
+    // `end_with_refusal` stops the producer at the first rejected message. It also sends all
+    // messages through one partition, so positions in other partitions are not reported. Turn it
+    // off for a single message, so that the message's position can be printed.
     let producer = queue
         .producer()
         .window(args.window)
@@ -203,8 +203,9 @@ impl Run<'_> {
                 sent = producer.send(message) => match sent {
                     Ok(pending) => {
                         // A stream of lines is sent through partition 0, and the queue may gain
-                        // partitions meanwhile. So trust the partition that the client library
-                        // chose only if it is 0, or if the input is a single message.
+                        // partitions meanwhile. The partition that the client library chose may
+                        // then be wrong. Trust it only if it is 0, or if the input is a single
+                        // message.
                         let chosen = pending.partition().filter(|it| *it == 0 || self.report.whole);
                         self.report
                             .record_target(producer.partitions(), self.args.partition.or(chosen));

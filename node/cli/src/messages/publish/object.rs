@@ -33,7 +33,7 @@ const FIELDS: &str =
     "body or body_base64, key or key_base64, id, headers, subject, delay or at, ttl and priority";
 
 /// Parses a message from a JSON line. `given` supplies defaults for omitted fields, and its headers
-/// are combined with the line's. The error is worded to follow "line 7: ".
+/// are combined with the line's. The caller puts a prefix such as "line 7: " before the error.
 pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String> {
     let object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
         let problem = error.to_string(); // ends in "at line 1", which would mislead

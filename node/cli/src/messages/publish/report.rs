@@ -79,8 +79,8 @@ impl Report {
             first => first.min(receipt.position),
         };
         self.last_position = self.last_position.max(receipt.position);
-        // Do not advance past a failed line. Its failure may be recorded before the receipts of
-        // earlier lines arrive.
+        // Do not advance `complete_to` past a failed line. The failure may be recorded before the
+        // receipts of earlier lines arrive.
         if self.failed.as_ref().is_none_or(|(first, _)| line < *first) {
             self.complete_to = line;
         }
