@@ -147,7 +147,7 @@ impl Actor {
                 },
             };
             self.shared.on_attached(&stream.attached, stream.asked);
-            self.todo.settles.rewind();
+            self.todo.settles.requeue_unanswered();
             self.todo.detach_sent = false;
             let end = self.drive(stream).await;
             self.shared.on_stream_lost();
@@ -178,7 +178,7 @@ impl Actor {
         tokio::pin!(idle, sync);
         while stream.mode == self.opener.attach_only_settings() {
             self.todo.retiring.clear();
-            self.todo.wake();
+            self.todo.wake_if_settled();
             let send = self.todo.has_next();
             let is_awaited = self.todo.is_awaited();
             let may_read = is_awaited || self.shared.has_capacity(self.opener.attach.credit);
@@ -216,14 +216,14 @@ impl Actor {
                     break;
                 },
                 () = &mut watch => break,
-                // Once the leader watch is running, this timer is needed only for prefetched
-                // messages.
+                // This timer starts `watch` when the leader goes silent. After that it is needed
+                // only to wake the application for prefetched messages that a timeout unblocks.
                 () = &mut idle, if watch.is_terminated() || self.shared.has_prefetched() => {
                     let is_silent = read_at.elapsed() >= SILENCE;
                     if is_silent && watch.is_terminated() {
                         watch = self.watch_leader(&stream);
                     }
-                    self.shared.wake_if_overdue();
+                    self.shared.wake_if_blocked_by_expiry();
                     idle.as_mut().reset(if is_silent { Instant::now() } else { read_at } + SILENCE);
                 }
                 () = &mut sync => sync.as_mut().reset(self.sync_clock_if_due(ask)),
@@ -270,7 +270,7 @@ impl Actor {
         let mut next = self.todo.next();
         if let Some(Request::Settle(settle)) = &mut next {
             settle.with_next &=
-                !self.todo.is_awaited() && self.shared.has_credit(self.opener.attach.credit);
+                !self.todo.is_awaited() && self.shared.has_spare_credit(self.opener.attach.credit);
         }
         next
     }
@@ -392,14 +392,14 @@ impl Actor {
                         if self.todo.detach_is_late() {
                             return Err(late());
                         }
-                        self.todo.wake();
+                        self.todo.wake_if_settled();
                     }
                     count = self.inbox.recv_many(&mut self.taken, COMMAND_BATCH_MAX) => {
                         if count == 0 {
                             return Err(Error::Closed("consumer"));
                         }
                         self.todo.queue_commands(&mut self.taken, &mut self.opener.attach);
-                        self.todo.wake(); // no settle may be outstanding
+                        self.todo.wake_if_settled(); // no settle may be outstanding
                     }
                 }
             };
@@ -409,7 +409,8 @@ impl Actor {
                     tracing::warn!(%error, "consumer is disconnected; retrying");
                     self.shared.report_error(error);
                 }
-                // If the subscription is really gone, the session of partition 0 reports the error.
+                // The queue or subscription may not have reached this partition yet, so retry. If
+                // it is really gone, the session of partition 0 reports the error.
                 Err(error) if self.opener.is_added && lacks_definition(&error) => {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
@@ -430,7 +431,7 @@ impl Actor {
         self.todo
             .queue_commands(&mut self.taken, &mut self.opener.attach);
         self.todo.settles.fail(error, &self.shared);
-        self.todo.wake();
+        self.todo.wake_if_settled();
         if let Some(detaching) = self.todo.detaching.take() {
             detaching.fail(error);
         }
@@ -456,8 +457,8 @@ impl PendingRequests {
                 }
                 Command::Settled(waiter) => self.waiters.push(waiter),
                 Command::Detach { reply, deadline } => {
-                    // Set the credit to 0, so that reattaching in order to detach leases no new
-                    // messages.
+                    // The session may have to reattach before it can detach. With a credit of 0,
+                    // that attach leases no new messages.
                     attach.credit = 0;
                     self.detaching = Some(Detaching {
                         reply,
@@ -496,8 +497,8 @@ impl PendingRequests {
         self.detaching.is_some() && !self.detach_sent && self.settles.is_empty()
     }
 
-    /// Whether the application is waiting for a response. That response may be queued behind
-    /// deliveries that the application never takes.
+    /// Whether the application is waiting for a response. The actor must then keep reading, since
+    /// the response may be queued behind deliveries that the application never takes.
     fn is_awaited(&self) -> bool {
         !self.waiters.is_empty() || self.detaching.is_some()
     }
@@ -517,7 +518,7 @@ impl PendingRequests {
     }
 
     /// Wakes the callers waiting for settles, once none is outstanding.
-    fn wake(&mut self) {
+    fn wake_if_settled(&mut self) {
         if !self.waiters.is_empty() && self.settles.is_empty() {
             for waiter in self.waiters.drain(..) {
                 let _ = waiter.send(()); // the caller may be gone

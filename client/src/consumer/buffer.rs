@@ -58,10 +58,10 @@ struct Overdue {
     late: Instant,
 }
 
-/// A message that was retried, released or parked. The server then revokes the leases ordered
-/// behind it, and lists them in the settle response. If the message's lease had already expired,
-/// they are listed in a separate revocation instead. That revocation may arrive after the response,
-/// and after stale deliveries.
+/// A message that was retried, released or parked. The server then revokes the leases of the
+/// messages ordered behind it, and lists those leases in the settle response. If the message's own
+/// lease had already expired, the server lists them in a separate revocation instead. That
+/// revocation may arrive after the response, and after deliveries of the revoked leases.
 #[derive(Debug)]
 pub(super) struct Returned {
     pub(super) position: u64,
@@ -90,7 +90,7 @@ pub(super) struct State {
     pub(super) ready: VecDeque<Prefetched>,
     /// Tokens that the application holds, or that are being settled.
     pub(super) held: BTreeMap<u64, Lease>,
-    /// Held tokens that were redelivered on this stream.
+    /// Tokens of held leases that the server has redelivered on this stream.
     pub(super) again: BTreeSet<u64>,
     pub(super) resent: Resent,
     /// The highest lease token that the application has taken.
@@ -98,7 +98,8 @@ pub(super) struct State {
     /// The value of `last_taken` when the current stream began.
     pub(super) last_taken_before_stream: u64,
     pub(super) order: v1::Order,
-    /// Messages are acknowledged before delivery, so the buffer survives the loss of a stream.
+    /// Whether messages are acknowledged before delivery. If so, the buffer is kept when a stream
+    /// is lost.
     pub(super) auto_ack: bool,
     /// Retried, released or parked messages, by token, in `total` and `key` order. Each stays here
     /// until the server reports the leases revoked with it. Later messages in the same order are
@@ -143,10 +144,10 @@ impl State {
             return None;
         }
         let now = Instant::now();
-        if self.is_saturated(now) {
+        if self.is_at_stall_limit(now) {
             return None;
         }
-        self.check_held_expiry(now);
+        self.block_behind_expired_leases(now);
         self.returned
             .retain(|_, returned| returned.refused_until.is_none_or(|until| now < until));
         loop {
@@ -203,8 +204,8 @@ impl State {
         matches!(self.order, v1::Order::Total | v1::Order::Key)
     }
 
-    /// Whether an earlier message in the same order is being returned, has expired, or is being
-    /// processed.
+    /// Whether `waiting` is blocked by an earlier message in the same order. That message may be in
+    /// `returned`, have an expired lease, or still be in processing.
     fn is_blocked(&self, waiting: &Prefetched) -> bool {
         let behind =
             |position: u64, of: &Bytes| position < waiting.delivery.position && *of == waiting.key;
@@ -255,7 +256,7 @@ impl State {
         self.held.values().filter(counts).count()
     }
 
-    fn is_saturated(&self, now: Instant) -> bool {
+    fn is_at_stall_limit(&self, now: Instant) -> bool {
         self.stalled > 0 && self.leases_in_use(now).max(self.stalled) >= self.held_max
     }
 
@@ -263,9 +264,9 @@ impl State {
     /// do not count, so the other partitions can use their credit.
     pub(super) fn load(&self, now: Instant) -> Load {
         let held = self.leases_in_use(now).saturating_sub(self.stalled);
-        // Do not report buffered messages that cannot be released to free credit, such as
-        // auto-acked ones.
-        let buffered = if self.auto_ack || self.is_saturated(now) {
+        // Report buffered messages only if releasing them can free credit. Auto-acked messages, for
+        // example, cannot be released.
+        let buffered = if self.auto_ack || self.is_at_stall_limit(now) {
             0
         } else {
             self.ready.len()
@@ -290,7 +291,7 @@ impl State {
     }
 
     /// In an ordered subscription, withholds the messages behind a held lease that has expired.
-    fn check_held_expiry(&mut self, now: Instant) {
+    fn block_behind_expired_leases(&mut self, now: Instant) {
         self.overdue.retain(|_, lease| lease.late > now);
         if !self.is_ordered() || self.auto_ack || self.next_expiry.is_none_or(|at| now < at) {
             return;
@@ -327,7 +328,7 @@ impl State {
 
     /// Whether prefetched messages are blocked only until the server confirms a lease expiry. If
     /// the confirmation never comes, a timeout unblocks them.
-    pub(super) fn is_overdue(&self) -> bool {
+    pub(super) fn is_blocked_by_expiry(&self) -> bool {
         let awaits_revocation = self
             .returned
             .values()

@@ -127,8 +127,8 @@ impl<T> Delivery<T> {
         // Identify a workflow step by its id, since it may be published again at another position.
         if self.step_subscription().is_some() {
             let step = String::from_utf8_lossy(self.step_id());
-            // Use the bare step id, like a step that runs in the workflow's own worker. A step then
-            // keeps its idempotency key when it is moved to a queue.
+            // Use the bare step id, as the workflow's own worker does for the steps that it runs. A
+            // step then keeps its idempotency key if it is moved from that worker to a queue.
             return match self.is_step() {
                 true => step.into(),
                 false => format!("{place}/{step}"),
@@ -141,7 +141,8 @@ impl<T> Delivery<T> {
         )
     }
 
-    /// Whether this message is a workflow step whose result comes from this subscription.
+    /// Whether this message is a workflow step, and this subscription must supply the step's
+    /// result.
     #[doc(hidden)]
     pub fn is_step(&self) -> bool {
         self.step_subscription() == Some(self.subscription().as_bytes())

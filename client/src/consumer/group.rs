@@ -141,7 +141,7 @@ impl Group {
                 signal: Arc::default(),
                 state: Mutex::new(state),
             });
-            group.start(&mut group.state.lock(), opener, Some(stream));
+            group.start_session(&mut group.state.lock(), opener, Some(stream));
             if partitions > 0 {
                 group.resize(partitions);
                 // If this future is dropped, each session ends when its last command sender is
@@ -175,7 +175,7 @@ impl Group {
         Ok(())
     }
 
-    fn start(&self, state: &mut State, opener: Opener, stream: Option<Stream>) {
+    fn start_session(&self, state: &mut State, opener: Opener, stream: Option<Stream>) {
         let Settings {
             calls,
             restarts,
@@ -258,7 +258,7 @@ impl Group {
                 partitions,
                 state.turns.base_credit(partition),
             );
-            self.start(&mut state, opener, None);
+            self.start_session(&mut state, opener, None);
         }
         self.credit_changed(&mut state);
     }
@@ -491,8 +491,9 @@ impl State {
         }
     }
 
-    /// Whether the application holds as many messages as its credit allows. The server enforces
-    /// that limit, except when the partitions' credits add up to more than the consumer's.
+    /// Whether the application holds as many messages as its credit allows. Checked only if the
+    /// partitions' credits add up to more than the consumer's. Otherwise the server enforces the
+    /// limit.
     fn is_full(&self) -> bool {
         self.turns.is_scarce() && total_held(&self.loads()) >= self.turns.limit()
     }

@@ -61,8 +61,9 @@ impl SessionHandle {
         delivery.map(|delivery| (delivery, self.clone()))
     }
 
-    /// Releases messages dropped for an expired lease. The local estimate is early, so the server
-    /// may still consider them leased. Releasing redelivers them at once and counts no failure.
+    /// Releases messages dropped for an expired lease. The client's estimate of the deadline errs
+    /// early, so the server may still consider them leased. Releasing redelivers them at once and
+    /// counts no failure.
     pub(super) fn release_dropped(&self, dropped: Vec<(u64, u64)>) {
         for (position, token) in dropped {
             // If the task has ended, so has the session, and the server releases the message

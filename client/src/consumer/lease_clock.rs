@@ -1,15 +1,16 @@
 //! Estimates lease deadlines on the local clock, never later than the cluster's deadline.
 //!
 //! Each frame carries the server time (`now_ms`) and the lease time remaining at that moment. The
-//! frame's arrival time is no guide, because it may have been buffered for as long as either side
-//! was paused or partitioned. A request/response pair gives a safe bound: when the request was
-//! sent, the server time had not yet reached the response's `now_ms`, whatever the network delay.
+//! frame's arrival time is no guide, because the frame may have been buffered for as long as either
+//! side was paused or cut off from the network. A request/response pair gives a safe bound: when
+//! the request was sent, the server time had not yet reached the response's `now_ms`, whatever the
+//! network delay.
 //!
-//! From then on, server time runs at 0.9 to 1.1 times the local rate (the leader slews toward its
-//! wall clock by no more than that). A deadline `d` after `now_ms` is therefore reached no sooner
+//! From then on, server time runs at 0.9 to 1.1 times the local rate (the leader adjusts it toward
+//! the wall clock by at most 10%). A deadline `d` after `now_ms` is therefore reached no sooner
 //! than `d * 10 / 11` after the request was sent. A consumer that has had no response for one lease
-//! duration sends an empty settle, which writes no log entry. This keeps the estimate less than a
-//! fifth of a lease early.
+//! duration fetches the server time with an empty settle, which writes no log entry. The estimated
+//! deadline is thus early by less than a fifth of a lease.
 
 use std::time::Duration;
 

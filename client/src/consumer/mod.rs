@@ -158,8 +158,8 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes the consumer passive: it neither keeps the queue alive nor conflicts with an exclusive
-    /// consumer.
+    /// Makes the consumer passive: it does not prevent the automatic deletion of an unused queue,
+    /// and does not conflict with an exclusive consumer.
     pub fn passive(mut self) -> Self {
         self.role = v1::ConsumerRole::Passive;
         self
@@ -199,7 +199,7 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Sets the minimum credit per partition, so that a batch can fill.
+    /// Sets the minimum credit per partition, so that one partition can deliver a full batch.
     pub(crate) fn credit_floor(mut self, messages: u32) -> Self {
         self.floor = messages.max(1);
         self
@@ -270,9 +270,9 @@ impl<T, C> ConsumerBuilder<T, C> {
 /// On a partitioned queue the consumer has a session in each partition, including partitions added
 /// later. It divides its credit among them, and each gets at least 1. Even if those shares add up
 /// to more than the credit, the application holds no more than the credit. Surplus messages are
-/// released without counting an attempt. An unavailable partition does not stop the others. It
-/// delays a detach by only a few seconds, unless it has unsettled messages. Attaching needs
-/// partition 0.
+/// released without counting an attempt. An unavailable partition does not stop the others. Such a
+/// partition delays a detach by only a few seconds, unless it has unsettled messages. Partition 0
+/// must be available for the consumer to attach.
 ///
 /// Dropping the consumer stops it immediately, and the server releases its leases after the session
 /// timeout. [`Consumer::detach`] shuts down gracefully and releases them at once.

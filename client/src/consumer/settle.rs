@@ -30,7 +30,8 @@ pub(super) struct Item {
     /// The caller's reply channel; `None` for a background settle.
     pub(super) reply: Option<oneshot::Sender<Result<(), Error>>>,
     /// The client released the message on its own, so a failure is not reported. The release is not
-    /// resent on a new stream. If the message is still leased, the server redelivers it there.
+    /// resent on a new stream. If the message is still leased, the server redelivers it on that
+    /// stream.
     pub(super) quiet: bool,
     /// When the settle was requested.
     asked: Instant,
@@ -74,8 +75,8 @@ impl Item {
         }
     }
 
-    /// Whether the settle may be deferred: no caller awaits the response, and no consumer awaits
-    /// the message.
+    /// Whether the server may defer the settle. True only for a background ack: no caller awaits
+    /// its response, and it frees no message for another consumer.
     fn can_wait(&self) -> bool {
         self.reply.is_none() && self.outcome == v1::Outcome::Ack
     }
@@ -263,7 +264,7 @@ impl Settles {
     }
 
     /// Requeues unanswered settles at the front, in order, after the stream was lost.
-    pub(super) fn rewind(&mut self) {
+    pub(super) fn requeue_unanswered(&mut self) {
         self.ask = false;
         self.asked = None;
         let sent: Vec<Item> = std::mem::take(&mut self.sent)
@@ -312,7 +313,7 @@ impl Settles {
 
     /// Fails all settles.
     pub(super) fn fail(&mut self, error: &Error, shared: &SessionBuffer) {
-        self.rewind();
+        self.requeue_unanswered();
         for item in std::mem::take(&mut self.waiting) {
             fail(item, &|| error.clone(), shared);
         }
@@ -354,8 +355,9 @@ fn fail(item: Item, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
     finish(item, Err(error), shared);
 }
 
-/// A resent settle is rejected as stale if its first attempt was applied. Its outcome is therefore
-/// unknown, unless the lease was redelivered in between.
+/// Converts a settle's rejection to an error. A resent settle may be rejected as stale just because
+/// its first attempt was applied, so its outcome is unknown. If the lease was redelivered in
+/// between, the first attempt was not applied and the rejection is definite.
 fn rejection_error(item: &Item, wire: Option<v1::Refusal>, shared: &SessionBuffer) -> Error {
     let refusal = refusal(wire);
     let position = item.position;

@@ -158,7 +158,7 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
     shared.pop();
     let (mut settles, mut answers) = settles_with(&[(1, 11, Ack), (2, 12, Ack)]);
     let first = settles.next().unwrap();
-    settles.rewind();
+    settles.requeue_unanswered();
     shared.on_attached(
         &v1::Attached {
             resumed: true,
@@ -224,7 +224,7 @@ fn releasing_a_dropped_delivery_is_best_effort() {
     settles.push(Item::quiet_release(2, 12, Duration::from_secs(9)));
     settles.next();
     settles.push(Item::quiet_release(3, 13, Duration::from_secs(9)));
-    settles.rewind();
+    settles.requeue_unanswered();
     assert!(settles.is_empty());
 }
 

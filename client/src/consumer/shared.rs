@@ -229,7 +229,7 @@ impl SessionBuffer {
     }
 
     /// Whether enough credit is left for deliveries to continue while settles are briefly deferred.
-    pub(super) fn has_credit(&self, credit: u32) -> bool {
+    pub(super) fn has_spare_credit(&self, credit: u32) -> bool {
         let state = self.state.lock();
         state.ready.len() + state.held.len() <= credit as usize / 2
     }
@@ -331,9 +331,10 @@ impl SessionBuffer {
         !self.state.lock().ready.is_empty()
     }
 
-    /// Wakes the application if a timeout alone may have unblocked a message.
-    pub(super) fn wake_if_overdue(&self) {
-        if self.state.lock().is_overdue() {
+    /// Wakes the application if prefetched messages are blocked behind an expired lease. That block
+    /// can time out without any response from the server.
+    pub(super) fn wake_if_blocked_by_expiry(&self) {
+        if self.state.lock().is_blocked_by_expiry() {
             self.wake();
         }
     }
@@ -341,9 +342,9 @@ impl SessionBuffer {
     /// Drops revoked messages from the buffer, and marks held ones as lost.
     ///
     /// In `total` order, later messages are dropped too. The server revokes them one range at a
-    /// time, and none may be delivered in between. The caller must release the later messages. They
-    /// are still leased if the revoked message was discarded, or if an older node reports a
-    /// removal.
+    /// time, and none may be delivered in between. Returns those later messages, which the caller
+    /// must release because the server does not always revoke them. They stay leased if the revoked
+    /// message was discarded, or if it was removed and the node is too old to set `is_removed`.
     pub(super) fn revoke(&self, revoked: &v1::Revoked) -> Dropped {
         let tokens = revoked_tokens(revoked);
         let mut state = self.state.lock();
@@ -366,8 +367,9 @@ impl SessionBuffer {
         later
     }
 
-    /// Drops the leases that the server revoked because this consumer returned an earlier message.
-    /// Matches by token, since new leases of the same messages may already be buffered.
+    /// Drops the leases that the server revoked because this consumer retried, released or parked
+    /// an earlier message. Matches by token, since new leases of the same messages may already be
+    /// buffered.
     pub(super) fn drop_revoked(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
             let gone = |delivery: &v1::Delivery| {
@@ -381,7 +383,8 @@ impl SessionBuffer {
         }
     }
 
-    /// Records that the application is returning a message, which blocks those ordered behind it.
+    /// Records that the application is retrying, releasing or parking a message. This blocks the
+    /// messages ordered behind it.
     pub(super) fn mark_returned(&self, position: u64, token: u64, key: &Bytes) {
         let mut state = self.state.lock();
         match state.order {

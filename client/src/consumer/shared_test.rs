@@ -322,7 +322,8 @@ async fn buffered_message_with_an_expired_lease_is_released_instead_of_delivered
     assert_eq!(pop(&shared), Some(12), "leased again");
 }
 
-/// Applies to time spent in server or network buffers, or while the process was suspended.
+/// A lease can expire while its message is in server or network buffers, or while the process is
+/// suspended.
 #[tokio::test(start_paused = true)]
 async fn message_whose_lease_expired_in_transit_is_not_delivered() {
     let shared = new_buffer();
@@ -430,7 +431,7 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
     shared.on_release_rejected(10);
     push(&shared, late());
     assert!(
-        shared.state.lock().is_overdue(),
+        shared.state.lock().is_blocked_by_expiry(),
         "whoever waits is to look again"
     );
     tokio::time::advance(REVOCATION_TIMEOUT).await;
