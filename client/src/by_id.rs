@@ -48,8 +48,8 @@ impl<T, C> Queue<T, C> {
     }
 
     /// Cancels the message with this id in every subscription that has not finished with it. A
-    /// handler that works on it is cancelled, and cannot commit any more. Returns false if there is
-    /// no such message.
+    /// handler that is processing the message is cancelled, and can no longer commit. Returns false
+    /// if there is no such message.
     ///
     /// # Errors
     /// Same as [`Transaction::commit`].
@@ -73,7 +73,7 @@ impl<T, C> Queue<T, C> {
 impl Client {
     /// Reports progress on a message and renews its lease. The report is JSON of at most 1 KiB, and
     /// appears in the message's [`MessageStatus`]. The report is ignored if the message has no id,
-    /// or no statuses are kept.
+    /// or if its subscription keeps no statuses.
     ///
     /// # Errors
     /// Reason `PRECONDITION_FAILED` if the lease has ended, for example because the message was

@@ -66,7 +66,8 @@ impl Caller {
         self.in_namespace(self.base_namespace())
     }
 
-    /// A caller for a shard as a whole. Shard 0 has the users, namespaces and members.
+    /// A caller that addresses a shard instead of a namespace. Shard 0 stores the lists of users,
+    /// namespaces and members.
     pub(crate) fn at_shard(&self, id: u32) -> Self {
         Self {
             router: Arc::new(self.router.to(Target::Shard(id))),
@@ -101,9 +102,9 @@ impl Caller {
     }
 
     /// [`Caller::write`] for a request that registers `credentials`. If the response is lost, this
-    /// tries to log in with them. Retrying the request would not reveal the outcome: once the first
-    /// user exists, unauthenticated requests are refused.
-    pub(crate) async fn register<Q: Unary>(
+    /// logs in with those credentials to learn whether the request was applied. A retry would not
+    /// reveal that: if the request created the first user, the retry is refused as unauthenticated.
+    pub(crate) async fn register_credentials<Q: Unary>(
         &self,
         request: Q,
         credentials: Option<CredentialSource>,

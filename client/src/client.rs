@@ -1,5 +1,5 @@
-//! The [`Client`] entry point and its builder. Handles that it creates share a [`Core`] and do not
-//! depend on this module.
+//! The [`Client`] entry point and its builder. The handles that a client creates share a [`Core`]
+//! and do not depend on this module.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,7 +132,8 @@ impl Client {
         Queue::new(self.core.clone(), name.into(), codec)
     }
 
-    /// Defines a durable workflow; see [`Run`] for its code. It makes no request.
+    /// Defines a durable workflow without contacting the cluster. See [`Run`] for how to write
+    /// `code`.
     pub fn workflow<I, O, F>(
         &self,
         name: impl Into<String>,
@@ -146,7 +147,8 @@ impl Client {
         self.workflow_ref(name).with_code(code)
     }
 
-    /// Returns a handle to a workflow whose code is elsewhere.
+    /// Returns a handle to a workflow without supplying its code, for a process that does not
+    /// execute the workflow itself.
     pub fn workflow_ref<I, O>(&self, name: impl Into<String>) -> Workflow<I, O> {
         Workflow::new(self.core.clone(), name.into())
     }
@@ -169,7 +171,8 @@ impl Client {
 
     /// Returns a client that is bound to one partition of the namespace. Consumers, reads,
     /// statistics, positions and the KV store all refer to that partition. Published messages are
-    /// still routed by key, id or [`Message::partition`](crate::Message::partition). Cheap.
+    /// still routed by key, id or [`Message::partition`](crate::Message::partition). This call is
+    /// cheap.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error, Peek};
@@ -219,7 +222,8 @@ impl Client {
         Queues::new(self.core.calls.clone())
     }
 
-    /// Manages exchanges, bindings and queues with options.
+    /// Manages exchanges and bindings. Also declares queues that need
+    /// [`QueueOptions`](crate::QueueOptions), such as auto-delete or a dead-letter exchange.
     pub fn topology(&self) -> Topology {
         Topology::new(self.core.calls.clone())
     }
@@ -329,10 +333,11 @@ impl<T> Job<T> {
     }
 
     /// Returns a client that is bound to this message's partition, or the worker's client if the
-    /// queue has no partitions. Use it for KV keys that belong to the message's key. A transaction
-    /// of [`Job::client`] cannot both settle a partitioned message and write keys: each partition
-    /// would get its own copy of a shared key. The returned client's transactions require the
-    /// lease, like those of [`Job::transaction`].
+    /// queue has no partitions. Use it for KV entries that are specific to the message's key. A
+    /// transaction of [`Job::client`] cannot both settle a partitioned message and write KV
+    /// entries. Each partition has its own KV store, so an entry that is meant to be shared would
+    /// exist once per partition. The returned client's transactions require the lease, like those
+    /// of [`Job::transaction`].
     ///
     /// ```no_run
     /// # use quorate_client::{Error, Job, Transaction};

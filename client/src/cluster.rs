@@ -52,7 +52,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the nodes and shards, the moves under way and the planned ones.
+    /// Returns the nodes and shards, and the replica moves that are running or planned.
     ///
     /// # Errors
     /// [`Error::NoLeader`] if no endpoint responds within the client's timeout; [`Error::Protocol`]
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     /// Starts moving a replica of a data shard to another node. [`layout`](Self::layout) shows the
-    /// progress. Balancing then leaves the shard's replicas alone, until
+    /// progress. This pins the shard: balancing does not move its replicas until
     /// [`pin_shard`](Self::pin_shard) unpins it.
     ///
     /// # Errors
@@ -80,12 +80,13 @@ impl Cluster {
     }
 
     /// Starts moving namespaces, or partitions such as `shop@3`, from their shard to a new one, and
-    /// returns the new shard's id. The namespaces stay available meanwhile. The name of a namespace
-    /// with partitions means partition 0. The cluster chooses the nodes if `nodes` is empty.
-    /// [`layout`](Self::layout) shows the progress. A completed split cannot be undone.
+    /// returns the new shard's id. The namespaces stay available meanwhile. If a namespace has
+    /// partitions, its plain name selects only partition 0. The cluster chooses the nodes if
+    /// `nodes` is empty. [`layout`](Self::layout) shows the progress. A completed split cannot be
+    /// undone.
     ///
-    /// Clients without shard support are refused afterwards. If such a client has used one of the
-    /// namespaces within the last day, the split needs `force`.
+    /// After the split, clients without shard support cannot use these namespaces. If such a client
+    /// has used one of the namespaces within the last day, the split needs `force`.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID`, `UNKNOWN_NAMESPACE`, `UNKNOWN_MEMBER`,
@@ -140,8 +141,8 @@ impl Cluster {
         self.calls.at_shard(0).read(request).await.map(drop)
     }
 
-    /// Pauses or resumes balancing of replicas and leaders. Lost and leaving nodes are still
-    /// replaced.
+    /// Pauses or resumes balancing of replicas and leaders. Replicas on lost or leaving nodes are
+    /// replaced even during a pause.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
@@ -294,13 +295,14 @@ impl Cluster {
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if no endpoint
     /// responds within the client's timeout.
     pub async fn survivors(&self) -> Result<Vec<Survivor>, Error> {
-        let (_, seen) = self.newest_view().await?;
+        let (_, seen) = self.survey_survivors().await?;
         Ok(seen.members.into_iter().map(Survivor::from_wire).collect())
     }
 
-    /// Returns the address of the replica with the longest log, and its view of the survivors. A
-    /// lagging replica may not know the members that have the newest data.
-    async fn newest_view(&self) -> Result<(Option<Address>, v1::RecoverResponse), Error> {
+    /// Asks every replica which members survived. Returns the address and the answer of the replica
+    /// with the longest log, because a lagging replica may not know the members that have the
+    /// newest data.
+    async fn survey_survivors(&self) -> Result<(Option<Address>, v1::RecoverResponse), Error> {
         // Ask any one node first: unlike `read_everywhere`, this call retries and reports errors.
         let any = self
             .calls
@@ -323,7 +325,8 @@ impl Cluster {
     /// Forces the named member to continue alone after the permanent loss of a majority of voters.
     /// Data held only by the lost members is lost, even if it was acknowledged. The other survivors
     /// rejoin by themselves, and keep their data shards. Returns before recovery completes, which
-    /// takes a few seconds. A repeat has no effect while the member is still the only voter.
+    /// takes a few seconds. Repeating the call has no effect while the member is still the only
+    /// voter.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if a majority of voters
@@ -333,7 +336,7 @@ impl Cluster {
         let request = v1::RecoverRequest {
             name: name.to_owned(),
         };
-        match self.newest_view().await? {
+        match self.survey_survivors().await? {
             (Some(node), _) => self.calls.read_at(node, request).await.map(drop),
             (None, _) => self.calls.read_anywhere(request).await.map(drop),
         }

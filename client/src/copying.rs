@@ -47,10 +47,10 @@ type Predicate = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 /// Delete the key to copy everything again. Copying also restarts if the target queue was deleted
 /// and recreated.
 ///
-/// A partitioned source is copied partition by partition, or only in the partition of a bound
-/// client. The progress key is always stored in partition 0, and holds a position for each
-/// partition. [`Copying::take_while`] and [`Copying::missed`] then apply to each partition, and the
-/// positions in [`Copied`] are sums.
+/// A partitioned source is copied partition by partition. A client that is bound to one partition
+/// copies only that partition. The progress key is always stored in partition 0, and holds a
+/// position for each partition. [`Copying::take_while`] and [`Copying::missed`] then apply to each
+/// partition, and the positions in [`Copied`] are sums.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -255,7 +255,7 @@ impl Copying {
         source: Caller,
         mut stop: Pin<&mut impl Future>,
     ) -> Result<bool, Error> {
-        let mut reader = run.reader(self, source);
+        let mut reader = run.begin_partition(self, source);
         loop {
             // Stop only between transactions, since an interrupted one would have an unknown
             // outcome.
@@ -344,8 +344,9 @@ impl Run {
         })
     }
 
-    /// Reads from the checkpoint to the current end of the queue.
-    fn reader(&mut self, copying: &Copying, source: Caller) -> Log {
+    /// Switches to the partition of `source` and clears the batch. Returns a reader from that
+    /// partition's checkpoint to its current end.
+    fn begin_partition(&mut self, copying: &Copying, source: Caller) -> Log {
         self.partition = source.bound_partition().unwrap_or(0);
         self.batch = Vec::new();
         self.batch_bytes = 0;

@@ -52,14 +52,14 @@ impl Credentials {
     pub(crate) fn new(given: Option<CredentialSource>) -> Result<Self, Error> {
         let (value, file) = match given {
             None => return Ok(Self::default()),
-            Some(CredentialSource::Token(token)) => (bearer(&token)?, None),
+            Some(CredentialSource::Token(token)) => (bearer_header_value(&token)?, None),
             // Keep the path for rereading only if it is a regular file: a pipe can be read only
             // once.
             Some(CredentialSource::TokenFile(path)) => {
                 (read_token_header(&path)?, path.is_file().then_some(path))
             }
             Some(CredentialSource::Password(name, password)) => (
-                header(&format!(
+                sensitive_header_value(&format!(
                     "Basic {}",
                     STANDARD.encode(format!("{name}:{password}"))
                 ))?,
@@ -95,18 +95,18 @@ impl Interceptor for Credentials {
 }
 
 fn read_token_header(path: &std::path::Path) -> Result<MetadataValue<Ascii>, Error> {
-    bearer(
+    bearer_header_value(
         quorate_tls::secret(path)
             .map_err(|e| Error::Config(e.to_string()))?
             .trim(),
     )
 }
 
-fn bearer(token: &str) -> Result<MetadataValue<Ascii>, Error> {
-    header(&format!("Bearer {token}"))
+fn bearer_header_value(token: &str) -> Result<MetadataValue<Ascii>, Error> {
+    sensitive_header_value(&format!("Bearer {token}"))
 }
 
-fn header(value: &str) -> Result<MetadataValue<Ascii>, Error> {
+fn sensitive_header_value(value: &str) -> Result<MetadataValue<Ascii>, Error> {
     let mut value: MetadataValue<Ascii> = value
         .parse()
         .map_err(|_| Error::Config("the token must be a single line of ASCII".into()))?;

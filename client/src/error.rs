@@ -94,8 +94,9 @@ pub enum Error {
     /// A value could not be encoded; nothing was sent.
     #[error("the value cannot be encoded: {0}")]
     Encode(String),
-    /// A body could not be decoded. The message is redelivered when its lease expires; to settle it
-    /// instead, handle the [`crate::ReceiveError`] before converting it.
+    /// A body could not be decoded. The message is redelivered when its lease expires. To settle
+    /// the message instead, match on the [`crate::ReceiveError`] before converting that to an
+    /// `Error`.
     #[error("the body of message {position} cannot be decoded: {problem}")]
     Decode {
         /// Position of the message.

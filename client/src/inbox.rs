@@ -5,8 +5,8 @@ use tokio::task::coop::unconstrained;
 
 /// Closes the channel, and takes every command that it has accepted.
 ///
-/// A sender on another thread may have passed the channel's check and not yet stored its command.
-/// `try_recv` would miss that command, and its sender would wait forever for a reply.
+/// A sender on another thread may have found the channel still open, but not yet stored its
+/// command. `try_recv` would miss that command, and its sender would wait forever for a reply.
 pub(crate) async fn close_and_take<T>(inbox: &mut UnboundedReceiver<T>, taken: &mut Vec<T>) {
     inbox.close();
     while let Some(command) = unconstrained(inbox.recv()).await {

@@ -1,4 +1,5 @@
-//! Fan-in, and waiting for an event with a timeout, as steps of a transaction.
+//! Transaction operations for fan-ins and events. A fan-in publishes a message once all of its
+//! subtasks (children) are done. A wait for an event publishes one at the signal or timeout.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use crate::message::Message;
 use crate::queue::Queue;
 use crate::transaction::{self, Committed, Transaction};
 
-/// Name of the header in which the message of [`Transaction::wait_for_event`] carries the event, as
-/// JSON.
+/// Name of the header that carries the event's JSON value. It is set on the message that
+/// [`Transaction::wait_for_event`] publishes.
 pub const EVENT: &str = EVENT_HEADER;
 
 /// The effect of one fan-in or event operation (a step) in a transaction. See
@@ -71,9 +72,10 @@ impl StepOutcome {
 }
 
 impl Transaction {
-    /// Marks child `index` (from 0) of the fan-in `name` as done. The transaction that completes
-    /// all `of` children, at most 100,000, publishes its `message`. A repeated child has no effect.
-    /// The children may run in any queue and partition.
+    /// Marks child `index` (from 0) of the fan-in `name` as done. `of` is the total number of
+    /// children, at most 100,000. The transaction that marks the last remaining child publishes its
+    /// `message`. Marking a child again has no effect. The children may run in any queue and
+    /// partition.
     ///
     /// The state is in the key `fan-in/NAME`, which expires seven days after completion.
     ///
@@ -103,11 +105,12 @@ impl Transaction {
         self.with_join(JoinKind::Child, format!("{FAN_IN_PREFIX}{name}"), join)
     }
 
-    /// Gives the fan-in `name`, which has `of` children, a timeout. If it is incomplete by then,
-    /// this `message` of at most 45 KiB is published instead of the children's, and later children
-    /// are [late](StepOutcome::Late). [`Delivery::timed_out`] recognises the message.
+    /// Gives the fan-in `name`, which has `of` children, a timeout. If the fan-in is incomplete by
+    /// then, this `message` of at most 45 KiB is published instead of the children's, and later
+    /// children are [late](StepOutcome::Late). [`Delivery::timed_out`] recognises the message.
     ///
-    /// Add it to the transaction that publishes the children. Only a fan-in's first timeout counts.
+    /// Add the timeout to the transaction that publishes the children. Only a fan-in's first
+    /// timeout counts.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -145,8 +148,8 @@ impl Transaction {
     }
 
     /// Publishes `message` once: when the event `name` is [signalled](Self::signal), or else after
-    /// `timeout`. [`Delivery::event`] tells which. An event that was signalled up to seven days
-    /// earlier counts.
+    /// `timeout`. [`Delivery::event`] tells which of the two happened. An event that was signalled
+    /// up to seven days earlier counts.
     ///
     /// The state is in the key `event/NAME`. Only one message can wait for each event name. The
     /// message gets the id `event/NAME`, and has at most 45 KiB.

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use crate::calls::Caller;
 use crate::error::Error;
 
-/// Maximum wait of one long poll. It is below the attempt timeout, so that the node is not mistaken
-/// for a hung one. A longer wait takes several polls.
+/// Maximum wait of one long poll. It is shorter than the timeout of one call attempt, so that the
+/// client does not mistake a waiting node for a hung one. A longer wait takes several polls.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(700);
 /// How many MQTT sessions are deleted concurrently.
 const SESSIONS_AT_ONCE: usize = 32;

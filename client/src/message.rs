@@ -7,7 +7,7 @@ use prost::Message as _;
 use quorate_proto::v1;
 
 /// The header that holds an outgoing message's explicit partition until the message is encoded. It
-/// is never sent. A new field in [`Meta`] would break the public API.
+/// is never sent. A header is used because a new field in [`Meta`] would break the public API.
 const PARTITION: &str = "quorate-partition";
 
 /// A message to publish. Limits: id and subject 256 bytes each, key 1 KiB, 64 headers totalling 64
@@ -160,8 +160,8 @@ impl<T> Message<T> {
         self
     }
 
-    /// Sets the partition. By default the key decides, then the id. A queue without partitions
-    /// ignores it.
+    /// Sets the partition. By default the partition is derived from the key, or from the id if
+    /// there is no key. A queue without partitions ignores this setting.
     ///
     /// ```
     /// let message = quorate_client::Message::new("flush").partition(3);

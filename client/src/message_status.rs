@@ -156,7 +156,8 @@ pub(crate) async fn read(
     id: &str,
     at_most: Duration,
 ) -> Result<Option<MessageStatus>, Error> {
-    let partitions = match read_one(calls.clone(), queue, subscription, id, at_most).await {
+    let partitions = match wait_in_partition(calls.clone(), queue, subscription, id, at_most).await
+    {
         Err(error) => error.partitions().ok_or(error)?,
         found => return found,
     };
@@ -195,11 +196,11 @@ async fn search_partitions(
     id: &str,
     at_most: Duration,
 ) -> Result<Option<MessageStatus>, Error> {
-    let read = |calls| read_one(calls, queue, subscription, id, Duration::ZERO);
+    let read = |calls| wait_in_partition(calls, queue, subscription, id, Duration::ZERO);
     let reads = partition_callers(calls, partitions).map(|calls| retry_until_defined(calls, read));
     match merge::latest(try_join_all(reads).await?, |status| status.published_at_ms) {
         Some((partition, _)) if !at_most.is_zero() => {
-            Box::pin(read_one(
+            Box::pin(wait_in_partition(
                 calls.partition(partition),
                 queue,
                 subscription,
@@ -212,7 +213,7 @@ async fn search_partitions(
     }
 }
 
-async fn read_one(
+async fn wait_in_partition(
     calls: Caller,
     queue: &str,
     subscription: &str,

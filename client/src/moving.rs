@@ -23,8 +23,8 @@ const BATCH_BYTES: usize = 1024 * 1024;
 ///
 /// The message keeps its key, subject, headers and content type, and is due immediately. Its origin
 /// and failure reason are added in the same headers as for a [`Forward`](crate::Forward) rule, with
-/// `forwarded-on` set to `moved`. Messages that waited behind it are not moved, and become
-/// deliverable. This includes those parked only because they share its key.
+/// `forwarded-on` set to `moved`. Messages that the parked message blocked are not moved, and
+/// become deliverable. This includes messages that were parked only because they share its key.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Selector};
@@ -93,7 +93,7 @@ impl Moving {
 
     /// Moves the parked messages in position order. Messages that are redriven or discarded
     /// concurrently are skipped. Partitions are moved one after the other; a selector with
-    /// positions needs a bound client.
+    /// positions needs a client that is bound to one partition.
     ///
     /// # Errors
     /// [`Error::Config`] if source and target are the same and the body is unchanged (redrive
@@ -110,7 +110,7 @@ impl Moving {
             .read_definition(&self.to)
             .await?;
         let has_priorities = target.queue.settings.priorities;
-        let Err(error) = self.run_in(self.core.clone(), has_priorities).await else {
+        let Err(error) = self.move_all_in(self.core.clone(), has_priorities).await else {
             return Ok(());
         };
         for partition in 0..error
@@ -118,13 +118,13 @@ impl Moving {
             .filter(|_| !self.which.has_positions())
             .ok_or(error)?
         {
-            Box::pin(self.run_in(self.core.partition(partition), has_priorities)).await?;
+            Box::pin(self.move_all_in(self.core.partition(partition), has_priorities)).await?;
         }
         Ok(())
     }
 
     /// Moves the parked messages of an unpartitioned queue, or of one partition.
-    async fn run_in(&mut self, core: Core, has_priorities: bool) -> Result<(), Error> {
+    async fn move_all_in(&mut self, core: Core, has_priorities: bool) -> Result<(), Error> {
         let queues = Queues::new(core.calls.clone());
         let mut from = 0;
         let mut batch = Vec::new();
@@ -142,21 +142,25 @@ impl Moving {
                     message.meta.priority = 0;
                 }
                 if batch.len() == BATCH_MESSAGES || bytes + message.body.len() > BATCH_BYTES {
-                    self.commit(&core, std::mem::take(&mut batch)).await?;
+                    self.move_batch(&core, std::mem::take(&mut batch)).await?;
                     bytes = 0;
                 }
                 bytes += message.body.len();
                 batch.push(message);
             }
             if page.next_position == 0 {
-                return self.commit(&core, batch).await;
+                return self.move_batch(&core, batch).await;
             }
             from = page.next_position;
         }
     }
 
     /// Moves a batch, skipping messages that are no longer parked.
-    async fn commit(&mut self, core: &Core, mut batch: Vec<PeekedMessage>) -> Result<(), Error> {
+    async fn move_batch(
+        &mut self,
+        core: &Core,
+        mut batch: Vec<PeekedMessage>,
+    ) -> Result<(), Error> {
         while !batch.is_empty() {
             let mut transaction = Transaction::new(core.clone());
             for message in &batch {

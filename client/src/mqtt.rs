@@ -1,4 +1,5 @@
-//! The calls of the nodes' MQTT gateway. They are not part of the client's stable interface.
+//! The calls that a node's MQTT gateway makes to the leader. They are not part of the client's
+//! stable interface.
 
 use bytes::Bytes;
 use quorate_proto::v1;
@@ -11,7 +12,9 @@ use crate::error::Error;
 use crate::message::{Encoder, Message};
 use crate::router::ATTEMPT_MAX;
 
-/// A delayed response makes a connection look older than it is, so one refusal is not final.
+/// How many times [`Session::open`] tries to prove that its connection is newer than the session's
+/// last one. A delayed response makes the connection look older than it is, so a single refusal is
+/// not final.
 const PROOF_ATTEMPTS: usize = 3;
 
 /// A topic filter that a session receives.
@@ -23,10 +26,11 @@ pub struct Subscription {
     pub options: u8,
     /// The subscription identifier; 0 if there is none.
     pub identifier: u32,
-    /// Set by the leader if this subscription may deliver nothing on this connection.
+    /// Set by the leader if this subscription must not deliver on this connection: the user lacks a
+    /// grant, or the subscription's shared queue cannot be created.
     pub is_withheld: bool,
-    /// Whether the subscription still needs the retained messages copied to it. In a request, this
-    /// asks for them.
+    /// Whether the subscription still needs the retained messages copied to it. Set it in
+    /// [`Session::subscribe`] to ask for them.
     pub needs_retained: bool,
 }
 
@@ -100,7 +104,7 @@ pub fn encode(message: Message<Bytes>, content_type: &str) -> Bytes {
     Encoder::new(content_type).encode(message.meta, message.value)
 }
 
-/// One connection's calls to its session, on the leader of the client's namespace.
+/// One MQTT connection's handle to its session. Calls go to the leader of the namespace's shard.
 pub struct Session {
     calls: Caller,
     holder: v1::MqttHolder,
@@ -140,7 +144,7 @@ impl Session {
             }),
             ..Default::default()
         };
-        let (mut event, mut hold) = self.hold(request.clone(), connected_at).await?;
+        let (mut event, mut hold) = self.open_stream(request.clone(), connected_at).await?;
         // If the session was opened recently, the leader needs proof that this connection is newer.
         for _ in 0..PROOF_ATTEMPTS {
             if !event.lost {
@@ -148,7 +152,7 @@ impl Session {
             }
             let age_ms = connected_at.elapsed().as_millis() as u64;
             request.earliest_ms = event.now_ms.saturating_sub(age_ms);
-            (event, hold) = self.hold(request.clone(), connected_at).await?;
+            (event, hold) = self.open_stream(request.clone(), connected_at).await?;
         }
         let subscriptions = event.subscriptions.into_iter().map(|it| Subscription {
             filter: it.filter,
@@ -173,11 +177,11 @@ impl Session {
             resume: true,
             ..Default::default()
         };
-        let (event, hold) = self.hold(request, Instant::now()).await?;
+        let (event, hold) = self.open_stream(request, Instant::now()).await?;
         Ok((!event.lost).then_some(hold))
     }
 
-    async fn hold(
+    async fn open_stream(
         &self,
         mut request: v1::OpenMqttSessionRequest,
         connected_at: Instant,

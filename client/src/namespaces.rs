@@ -93,7 +93,8 @@ pub struct NamespaceDetails {
     pub shard: u32,
     /// False if the namespace's shard did not respond. The usage is then unknown.
     pub available: bool,
-    /// The shard of each partition, from partition 0. Empty if the server is older.
+    /// The shard of each partition, from partition 0. Empty if the server is too old to report
+    /// them.
     pub partition_shards: Vec<u32>,
 }
 
@@ -195,9 +196,9 @@ impl Namespaces {
     }
 
     /// Gives a namespace at least this many partitions, up to 1024. The partitions use at most
-    /// `shards` shards: later partitions share the shards of earlier ones. With 1, all stay in the
-    /// shard of partition 0. 0 means the maximum of 64. Each new shard takes about two seconds.
-    /// Idempotent, and only for cluster administrators.
+    /// `shards` shards: later partitions share the shards of earlier ones. If `shards` is 1, all
+    /// partitions stay in the shard of partition 0. If it is 0, the maximum of 64 shards applies.
+    /// Each new shard takes about two seconds. Idempotent, and only for cluster administrators.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -208,7 +209,7 @@ impl Namespaces {
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `INVALID`, `PERMISSION_DENIED` or
-    /// `LIMIT_REACHED`; [`Error::OutOfTime`] if none was added within the client's timeout;
+    /// `LIMIT_REACHED`; [`Error::OutOfTime`] if no partition was added within the client's timeout;
     /// [`Error::NoLeader`]; [`Error::Unknown`]. The partitions that were added remain.
     pub async fn add_partitions(
         &self,
@@ -265,8 +266,8 @@ impl Namespaces {
             .collect())
     }
 
-    /// Returns the leaderless shards among those that store a namespace's partitions, as far as one
-    /// node knows. The list is always empty in a cluster without data shards.
+    /// Returns the namespace's shards that have no leader, as seen by one node. The list is always
+    /// empty in a cluster without data shards.
     ///
     /// # Errors
     /// Same as [`Namespaces::locate`].
@@ -302,7 +303,7 @@ impl Namespaces {
         Ok(self.calls.write(request).await?.revision)
     }
 
-    /// Returns a namespace's keys and its quotas on them.
+    /// Returns a namespace's key counts and key quotas.
     ///
     /// # Errors
     /// Same as [`Namespaces::show`].
@@ -348,8 +349,9 @@ impl Namespaces {
             .map(drop)
     }
 
-    /// Counts this client's connection against the quotas of a namespace and of its user, even
-    /// while it has no consumer. A gateway does that for each of its own clients.
+    /// Counts this client's connection against the namespace's quota and the authenticated user's
+    /// quota, even while the connection has no consumer. A gateway calls this for each of its own
+    /// clients.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `QUOTA_REACHED`, `UNAUTHENTICATED` or `PERMISSION_DENIED`;

@@ -26,7 +26,8 @@ pub enum Error {
     Database(#[from] tokio_postgres::Error),
 }
 
-/// Adds messages that `quorate outbox run` publishes once the transaction has committed.
+/// Adds messages to the outbox table. `quorate outbox run` publishes them once the database
+/// transaction has committed.
 pub mod outbox {
     use super::{
         ClientError, Codec, Error, Message, Meta, Queue, RunId, Serialize, Signal, Transaction,

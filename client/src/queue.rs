@@ -92,8 +92,8 @@ impl<T, C> Queue<T, C> {
     }
 
     /// Like [`Queues::enforce_schema`], for the JSON Schema of a type, such as
-    /// `schemars::schema_for!(T)`. Unknown fields are refused, so that the type can gain optional
-    /// ones later.
+    /// `schemars::schema_for!(T)`. Messages with unknown fields are refused, so that adding an
+    /// optional field later is a compatible change.
     ///
     /// # Errors
     /// As for [`Queues::enforce_schema`], and [`Error::Config`] if the value has no JSON form.

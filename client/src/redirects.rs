@@ -22,8 +22,8 @@ struct Unreachable {
 }
 
 impl Redirects {
-    /// Asks followers to forward calls to the leader at `address`. Returns whether that is a
-    /// change.
+    /// Marks the leader at `address` as unreachable, so that later calls ask followers to forward
+    /// them. Returns false if that address was already marked.
     pub(crate) fn set_unreachable(&self, address: &str) -> bool {
         let mut unreachable = self.0.lock();
         let is_new = unreachable
@@ -47,7 +47,8 @@ impl Redirects {
         self.0.lock().as_ref().map(|known| known.address.clone())
     }
 
-    /// Whether the caller should try the unreachable leader now.
+    /// Whether the caller should try the unreachable leader now. Returns true at most once per
+    /// [`PROBE_INTERVAL`].
     pub(crate) fn take_probe(&self) -> bool {
         let mut unreachable = self.0.lock();
         let now = Instant::now();

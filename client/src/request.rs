@@ -61,7 +61,9 @@ impl<T, C: Codec<T>> Queue<T, C> {
         message: impl Into<Message<T>>,
         at_most: Duration,
     ) -> Result<R, Error> {
-        self.request_entry(message.into(), at_most).await?.json()
+        self.send_and_await_reply(message.into(), at_most)
+            .await?
+            .json()
     }
 
     /// Like [`Queue::request`], but returns the reply as raw bytes.
@@ -85,11 +87,14 @@ impl<T, C: Codec<T>> Queue<T, C> {
         message: impl Into<Message<T>>,
         at_most: Duration,
     ) -> Result<Bytes, Error> {
-        Ok(self.request_entry(message.into(), at_most).await?.value)
+        Ok(self
+            .send_and_await_reply(message.into(), at_most)
+            .await?
+            .value)
     }
 
-    /// The partitions that can take a request, in the order of preference. Empty if the queue has
-    /// none.
+    /// The partitions that can take a request, in the order of preference. Empty if the queue is
+    /// not partitioned.
     async fn candidate_partitions(&self, meta: &Meta, end: Instant) -> Result<Vec<u32>, Error> {
         let core = with_deadline(end, self.core());
         let partitions = core.counts().get(&core.calls, self.name()).await?;
@@ -177,7 +182,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
         }
     }
 
-    async fn request_entry(
+    async fn send_and_await_reply(
         &self,
         message: Message<T>,
         at_most: Duration,
@@ -214,8 +219,8 @@ fn with_deadline(end: Instant, core: &Core) -> Core {
     limited
 }
 
-/// Removes and returns the first candidate partition that answers a read. The probe is a read
-/// because an unanswered publish might still be stored.
+/// Removes and returns the first candidate partition that answers a read. Probing with the publish
+/// itself would be unsafe: a partition that does not answer might still store the request.
 async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Result<u32, Error> {
     let probe = |(index, partition): (usize, u32)| {
         Box::pin(async move {
@@ -266,8 +271,8 @@ impl<T> Delivery<T> {
 
 impl Transaction {
     /// Acknowledges a request and replies with a JSON value of at most 64 KiB. The transaction
-    /// fails if the lease is stale or a reply already exists. A message that expects no reply is
-    /// only acknowledged, and so is one that names a key outside `reply/`. The transaction fails
+    /// fails if the lease is stale or a reply already exists. The message is only acknowledged if
+    /// it expects no reply, or if its reply key does not begin with `reply/`. The transaction fails
     /// with `CROSS_PARTITION` if the requester and the delivery are in different partitions. That
     /// can happen after a request was forwarded.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {

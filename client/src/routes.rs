@@ -3,8 +3,8 @@
 //!
 //! A namespace is assumed to be in shard 0 until a node answers `WRONG_SHARD`.
 //!
-//! A server limits the streams of a connection, and each partition needs its own. So the partitions
-//! of a shard are spread over several routers.
+//! A server limits the number of streams per connection, and each partition needs its own streams.
+//! So the partitions of a shard are spread over several routers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::error::{Error, Reason};
 use crate::random::Random;
 use crate::router::{ATTEMPT_FIRST, Failed, Lane, Leader, LeaderResponse, Link, ShardRouter};
 
-/// Partitions that share a router, and so a connection.
+/// How many partitions share one router, and therefore one connection.
 const PARTITIONS_PER_LANE: u32 = 32;
 
 /// The destination of a router's calls.
@@ -96,8 +96,8 @@ impl Router {
             .await
     }
 
-    /// [`Router::call`] for attempts that keep a stream open on their channel, or that need a
-    /// custom timeout for the first attempt.
+    /// Like [`Router::call`], with a custom timeout for the first attempt. Each attempt also gets
+    /// the [`Link`] that identifies its channel, for attempts that keep a stream open on it.
     pub(crate) async fn call_with_link<T, F, Fut>(
         &self,
         deadline: Instant,
@@ -175,7 +175,8 @@ impl Router {
             .await
     }
 
-    /// Records that a stream to `leader` ended, and where that node said the leader is now.
+    /// Records that a stream to `leader` ended. `now_at` is the new leader's address, if the node
+    /// named one.
     pub(crate) fn record_stream_end(
         &self,
         leader: &Leader,
@@ -203,9 +204,9 @@ impl Router {
         self.current_router().no_leader_error(started)
     }
 
-    /// Starts refreshing the member list. Call it only after a successful call; otherwise a wrong
-    /// password would be retried forever. The first router is refreshed too, because new routers
-    /// copy its addresses.
+    /// Starts refreshing the member list. Use it only after a request has succeeded; otherwise the
+    /// refresh would retry a wrong password forever. The first router is refreshed too, because new
+    /// routers copy its addresses.
     fn refresh_members_periodically(&self) {
         self.shared.first.refresh_members_periodically();
         self.current_router().refresh_members_periodically();
@@ -230,7 +231,8 @@ impl Router {
         others.lock().entry(lane).or_insert_with(new).clone()
     }
 
-    /// Notes the shard that an error names for the namespace. Returns whether it names one.
+    /// If `error` is `WRONG_SHARD` and names the namespace's shard, records that shard and returns
+    /// true.
     fn learn_shard(&self, error: &Error) -> bool {
         let (Target::Namespace(name), Error::Refused(refusal)) = (&self.target, error) else {
             return false;

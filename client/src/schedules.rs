@@ -154,7 +154,8 @@ impl Schedules {
     }
 
     /// Lists the schedules, sorted by name. A schedule is listed only if the user has a permission
-    /// on its queue. Its message is returned empty unless the user set it or may read the queue.
+    /// on its queue. A schedule's message is returned empty unless the user set the schedule or may
+    /// read the queue.
     ///
     /// # Errors
     /// [`Error::NoLeader`].

@@ -128,8 +128,8 @@ impl Schemas {
         self.add(subject, schema, None).await
     }
 
-    /// Adds a version with the numbers that it had in another registry, without checking its
-    /// compatibility. Needs the admin permission.
+    /// Adds a schema under the version number and schema id that it had in another registry,
+    /// without checking its compatibility. Needs the admin permission.
     ///
     /// # Errors
     /// As for [`Schemas::register`]. `INVALID` if another schema has the id or the number.
@@ -271,8 +271,8 @@ impl Schemas {
         self.remove(subject, version, false).await
     }
 
-    /// Removes deleted versions for good. Messages with their ids can no longer be decoded, unless
-    /// another subject has the same schema.
+    /// Removes deleted versions for good. Messages that carry the schema id of a removed version
+    /// can no longer be decoded, unless another subject has the same schema.
     ///
     /// # Errors
     /// As for [`Schemas::delete`]. `INVALID` if a version is not deleted.

@@ -102,7 +102,8 @@ impl Filter {
 }
 
 impl Selector {
-    /// Whether it has position bounds, which are valid in only one partition.
+    /// Whether the selector has position bounds. Each partition has its own positions, so such a
+    /// selector applies to only one partition.
     pub(crate) fn has_positions(&self) -> bool {
         self.from_position != 0 || self.to_position != 0
     }

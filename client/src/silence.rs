@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A leader that does not respond for this long may be partitioned, so the other nodes are queried.
+/// A leader that does not respond for this long may be cut off from the network, so the client asks
+/// the other nodes who leads.
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
 /// How often to ask the other nodes again about a silent leader, since an election takes some time.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +30,7 @@ impl Silence {
         self.check_at = Instant::now() + SILENCE;
     }
 
-    /// Whether to query the other nodes now.
+    /// Whether to query the other nodes now. If so, also schedules the next check.
     pub(crate) fn is_check_due(&mut self) -> bool {
         let now = Instant::now();
         let due = now >= self.check_at;

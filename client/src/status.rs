@@ -136,7 +136,8 @@ pub(crate) fn classify_refusal(refusal: Refusal) -> Verdict {
     }
 }
 
-/// Converts a refusal from a stream to a gRPC status. [`classify`] uses its reason, not its code.
+/// Converts a refusal from a stream to a gRPC status. The gRPC code is always `Unknown`, because
+/// [`classify`] looks only at the refusal's reason.
 pub(crate) fn status_of(refusal: quorate_proto::v1::Refusal) -> Status {
     let quorate_proto::v1::Refusal {
         reason,
@@ -155,7 +156,7 @@ pub(crate) fn status_of(refusal: quorate_proto::v1::Refusal) -> Status {
     Status::with_error_details(Code::Unknown, message, details)
 }
 
-/// Converts the refusal of one part of a request.
+/// Converts a refusal from protobuf, for a request of which one part was refused.
 pub(crate) fn refusal(refusal: Option<quorate_proto::v1::Refusal>) -> Refusal {
     let wire = refusal.unwrap_or_default();
     let details: Details = wire.details.into_iter().collect();
@@ -191,8 +192,8 @@ fn classify_transport_error(status: &Status) -> Verdict {
             "does not answer in gRPC; is it the HTTP port? ({})",
             status.message()
         );
-        // Retry these codes: a proxy also sends non-gRPC responses while the node behind it is
-        // down.
+        // The three codes below are retried, because a proxy also sends non-gRPC responses while
+        // the node behind it is down.
         if !matches!(
             status.code(),
             Code::Unavailable | Code::Unknown | Code::Internal
@@ -233,7 +234,8 @@ fn classify_transport_error(status: &Status) -> Verdict {
     }
 }
 
-/// The innermost error is the most useful: "Connection refused" rather than "transport error".
+/// Returns the text of the innermost error, which is the most useful: "Connection refused" rather
+/// than "transport error".
 fn root_cause(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut source = std::error::Error::source(status);

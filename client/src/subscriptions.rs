@@ -204,8 +204,8 @@ impl Subscriptions {
     /// Moves a subscription to a new start and revokes its leases. Earlier messages count as done;
     /// the rest are delivered as if new. Returns the position from which delivery continues.
     ///
-    /// On a partitioned queue it moves every partition and returns 0. A position needs a bound
-    /// client.
+    /// On a partitioned queue it moves every partition and returns 0. Seeking to a
+    /// [`Start::Position`] then needs a client that is bound to one partition.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `OUT_OF_RANGE`;

@@ -24,7 +24,7 @@ use crate::settings::millis;
 pub enum Permission {
     /// Publish messages; write keys.
     Publish,
-    /// Receive and settle messages; bind a subject to a queue with a route.
+    /// Receive and settle messages; add a route that binds a subject to a queue.
     Consume,
     /// Inspect messages without leasing them; read keys.
     Peek,
@@ -257,7 +257,9 @@ impl Users {
                 .collect(),
             token: user.token.map(|(name, token)| token.to_wire(&name)),
         };
-        self.calls.register(request, token.or(password)).await
+        self.calls
+            .register_credentials(request, token.or(password))
+            .await
     }
 
     /// Adds permissions to a user.
@@ -360,7 +362,7 @@ impl Users {
         let token = Some(token.to_wire(name));
         let ttl_ms = millis("ttl", ttl)?;
         self.calls
-            .register(
+            .register_credentials(
                 v1::CreateTokenRequest {
                     user,
                     token,

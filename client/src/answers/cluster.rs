@@ -157,7 +157,7 @@ pub enum DiskState {
     /// Free space is close to the reserve; the node hands over leadership.
     Low,
     /// Free space is below the reserve. A majority of replicas must have free space, and this
-    /// replica does not count toward it.
+    /// replica does not count toward that majority.
     Short,
     /// Writes are blocked until disk space is available.
     Waiting,

@@ -23,7 +23,7 @@ pub struct ClusterLoad {
     pub nodes: Vec<NodeLoad>,
     /// The shards that have a leader.
     pub shards: Vec<ShardLoad>,
-    /// The 64 busiest namespaces and partitions, then the 64 largest others.
+    /// The 64 busiest namespaces or partitions, followed by the 64 largest of the rest.
     pub namespaces: Vec<NamespaceLoad>,
     /// The moves that balancing will make if the load stays the same.
     pub moves: Vec<PlannedMove>,
@@ -37,7 +37,8 @@ pub struct ClusterLoad {
 pub struct NodeLoad {
     /// Node name.
     pub name: String,
-    /// Total traffic of the node's replicas. A shard that it leads counts three times.
+    /// Total traffic of the node's replicas. The traffic of a shard that the node leads counts
+    /// three times.
     pub traffic: u64,
     /// The size of its replicas.
     pub bytes: u64,

@@ -33,7 +33,8 @@ pub struct QueueInfo {
     /// [`crate::Queues::update`].
     pub revision: u64,
     /// Statistics of the `default` subscription; `None` if it was deleted, and in the result of a
-    /// create. A Kafka topic without that subscription reports the messages that it retains.
+    /// create. For a Kafka topic without that subscription, the statistics cover the retained
+    /// messages.
     pub stat: Option<QueueStat>,
 }
 
@@ -84,7 +85,7 @@ pub struct StatDetails {
 pub struct QueueCheck {
     /// Human-readable warnings about forward rules and routes that do not work as configured.
     pub warnings: Vec<String>,
-    /// Queues that forward to this one, if the user has a permission on them.
+    /// Queues that forward to this one. Lists only queues on which the user has a permission.
     pub forwarded_from: Vec<String>,
 }
 

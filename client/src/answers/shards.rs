@@ -139,11 +139,11 @@ pub struct ShardInfo {
     pub tolerance: i32,
     /// Why a required replica move is blocked.
     pub blocked: Option<String>,
-    /// The reachable nodes that have a replica, including one that was replaced.
+    /// The reachable nodes that have a replica, even if that replica has been replaced.
     pub replicas: Vec<String>,
     /// Whether the shard is excluded from replica balancing. Moving a replica by hand sets this.
     pub pinned: bool,
-    /// The node that is to lead it, if one was chosen by hand.
+    /// The node that an operator has chosen to lead the shard, if any.
     pub pinned_leader: Option<String>,
 }
 

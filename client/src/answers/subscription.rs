@@ -141,8 +141,8 @@ pub enum Obstacle {
         /// Time since which there has been no consumer.
         since_ms: u64,
     },
-    /// A consumer is disconnected. It receives nothing, and its messages are requeued when its
-    /// session ends.
+    /// A consumer is disconnected. It receives nothing, and the messages leased to it are requeued
+    /// when its session ends.
     #[doc(alias = "Disconnected")]
     Away {
         /// The consumer's display name; empty if it has none.
