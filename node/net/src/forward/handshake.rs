@@ -88,8 +88,9 @@ pub fn split(
             None
         }
     };
-    // No concurrency limit is needed, because connection slots already limit the handshakes. A
-    // lower limit here could keep a new connection from evicting a silent connection.
+    // No concurrency limit is needed, because connection slots already limit the handshakes. With a
+    // lower limit here, silent connections could fill it. No new connection would then be accepted,
+    // so none could evict them.
     let raft_connections = incoming
         .map(classify)
         .buffer_unordered(usize::MAX)

@@ -34,8 +34,8 @@ impl HeadTracker {
         Some(RequestGuard(self.clone()))
     }
 
-    /// Disables the timeout permanently. HTTP/2 sends frames between requests, and has its own
-    /// keep-alive.
+    /// Disables the timeout permanently, for an HTTP/2 connection. HTTP/2 sends frames between
+    /// requests, which would look like the start of a request head. It also has its own keep-alive.
     pub(super) fn disable_timeout(&self) {
         self.0.store(1, Ordering::Relaxed);
     }

@@ -17,8 +17,8 @@ use tonic::body::Body;
 
 use super::slots::Call;
 
-/// Reserves send budget (memory for unread responses) for a unary response. It is stored in the
-/// response's extensions.
+/// A unary response's reservation in the send budget (the memory for unread responses). The
+/// reservation is stored in the response's extensions.
 #[derive(Clone)]
 pub struct Whole {
     _permit: Arc<Permit>,

@@ -41,8 +41,8 @@ impl Budget {
         self.peers
             .resize(PEER_CONNECTIONS_MAX + replicas * PER_REPLICA.0 + nodes * PER_NODE.0);
         let lacking = (replicas * PER_REPLICA.1 + nodes * PER_NODE.1).saturating_sub(self.spare);
-        // The descriptor estimates are worst cases, so clients always keep at least a quarter of
-        // their connection limit.
+        // Clients always keep at least a quarter of their connection limit. The descriptor
+        // estimates are worst cases, so replicas and nodes usually need less.
         self.clients.resize(
             self.clients_max
                 .saturating_sub(lacking)

@@ -74,14 +74,14 @@ impl Slicer {
             } else if self.frame_left > 0 {
                 self.begin_slice()?;
             } else {
-                self.receive_header(rest[0])?;
+                self.receive_header_byte(rest[0])?;
                 rest = &rest[1..];
             }
         }
         Ok(input.len() - rest.len())
     }
 
-    fn receive_header(&mut self, byte: u8) -> io::Result<()> {
+    fn receive_header_byte(&mut self, byte: u8) -> io::Result<()> {
         self.received.push(byte);
         let parsed = FrameHeader::parse(&mut Cursor::new(&self.received));
         let Some((mut header, length)) = parsed.map_err(io::Error::other)? else {

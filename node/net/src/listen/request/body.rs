@@ -93,7 +93,7 @@ struct MessageCursor {
 impl MessageCursor {
     /// Advances over `data`. If `data` completes a message's header but not its body, returns the
     /// offset in `data` at which that message begins, or 0 if it began in earlier data.
-    fn scan(&mut self, data: &[u8]) -> Option<usize> {
+    fn advance(&mut self, data: &[u8]) -> Option<usize> {
         let whole = data.len();
         let mut data = data;
         let mut begins = 0;
@@ -157,9 +157,9 @@ impl BudgetedBody {
 
     /// Reserves memory for the message that `data` leaves incomplete, and returns the data to pass
     /// on. If no memory is free, that message is held back and collected as an upload.
-    fn receive(&mut self, mut data: Bytes) -> Option<Bytes> {
+    fn reserve_or_withhold(&mut self, mut data: Bytes) -> Option<Bytes> {
         let before = self.message.number;
-        let begins = self.message.scan(&data);
+        let begins = self.message.advance(&data);
         let is_another = self.message.number != before;
         if is_another || self.message.is_complete() {
             self.reservation = None;
@@ -188,14 +188,17 @@ impl BudgetedBody {
         });
         self.reservation = share.try_acquire(counted);
         if self.reservation.is_none() {
-            self.collecting = Some(Box::pin(self.collect(data.split_off(begins))));
+            self.collecting = Some(Box::pin(self.collect_as_upload(data.split_off(begins))));
         }
         // Pass on the complete messages that precede the message being collected.
         (!data.is_empty()).then_some(data)
     }
 
     /// Receives the rest of the current message, which began with `first`.
-    fn collect(&mut self, first: Bytes) -> impl Future<Output = Result<Collected, Status>> + use<> {
+    fn collect_as_upload(
+        &mut self,
+        first: Bytes,
+    ) -> impl Future<Output = Result<Collected, Status>> + use<> {
         let mut body = std::mem::take(&mut self.body);
         let budgets = self.budgets.clone();
         let turn = self.slot.as_ref().map(Slot::try_begin_upload);
@@ -319,7 +322,7 @@ impl http_body::Body for BudgetedBody {
             match next {
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
                     Ok(data) => {
-                        if let Some(data) = this.receive(data) {
+                        if let Some(data) = this.reserve_or_withhold(data) {
                             return Poll::Ready(Some(Ok(Frame::data(data))));
                         }
                     }

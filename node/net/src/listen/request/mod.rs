@@ -6,9 +6,10 @@
 //! message must complete by a deadline, and a call's first message also has a deadline to start.
 //! Small messages have separate budgets, so large publishes do not affect acks and reads.
 //!
-//! An HTTP request is always an upload of its namespace. The namespace of an incomplete gRPC
-//! message is unknown, so gRPC messages get one share of memory for each combination of credentials
-//! and size class. A large one becomes an upload only if its caller is authenticated.
+//! An HTTP request is always received as an upload, and charged to its namespace. The namespace of
+//! an incomplete gRPC message is unknown, so gRPC messages get one share of memory for each
+//! combination of credentials and size class. A large gRPC message becomes an upload only if its
+//! caller is authenticated.
 
 mod body;
 
