@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use gone::RevokedLeases;
 pub use messages::{Delivery, Event, Request};
 
-use super::settle::{settle, split};
+use super::settle::{build_settle, split};
 use crate::budgets::send_budget::{LEAST_BYTES, Outgoing, Permit, Ready};
 use crate::error::{CommandError, ConsumeError, Overload, Unavailable};
 use crate::served::old_consumers::OldStream;
@@ -119,7 +119,7 @@ impl Service {
         self.consume_with(context, attach, false, requests).await
     }
 
-    /// Like [`Self::consume`], for a caller that may need explicit acknowledgements.
+    /// Like [`Self::consume`]. Set `needs_leases` if the caller must acknowledge messages itself.
     ///
     /// # Errors
     /// With `needs_leases`, a subscription that acknowledges on delivery is refused too.
@@ -193,8 +193,8 @@ impl Service {
         Ok(ready)
     }
 
-    /// Builds the refusal for a subscription that acknowledges on delivery. The session is detached
-    /// first, so that its leases are released before any of them is acknowledged.
+    /// Detaches the session, and returns the refusal for a subscription that acknowledges on
+    /// delivery. Detaching releases the session's leases before any of them is acknowledged.
     async fn refuse_auto_ack(&self, context: &Context, attached: &Attached) -> CommandError {
         let detach = Detach {
             consumer: attached.consumer,
@@ -246,9 +246,9 @@ impl<E> Session<E> {
             () = self.events.closed() => (Err(StreamEnd::ByClient), false),
             end = self.read(requests, ordered) => (Err(end), false),
         };
-        // Let the writer answer the settles in flight. It ends after the last response, because the
-        // reader has been dropped. The client would resend unanswered settles to the next leader,
-        // but that leader cannot report the outcome of settles proposed here.
+        // Let the writer answer the settles in flight. The writer ends after the last response,
+        // because the reader has been dropped. Without these responses, the client would resend the
+        // settles to the next leader, which cannot report the outcome of settles proposed here.
         if is_leaving
             && matches!(
                 tokio::time::timeout(FINISH_TIMEOUT, write).await,
@@ -346,7 +346,7 @@ impl<E> Session<E> {
                 let mut pending = Vec::new();
                 for part in split(ranges)? {
                     let reasons = self.service.reason_set(&self.shard, part.iter());
-                    let command = settle(consumer, part, reasons);
+                    let command = build_settle(consumer, part, reasons);
                     pending.push(
                         self.service
                             .submit_when(urgency, &self.context, command)
@@ -486,7 +486,7 @@ impl<E> Session<E> {
             let event_bytes = if buggify("node/consume/small_frame") {
                 1
             } else {
-                self.event_bytes().await
+                self.await_event_size_limit().await
             };
             let part = || {
                 let part = read::lease_part(&self.shard.state().read(), &rest, event_bytes)?;
@@ -567,7 +567,7 @@ impl<E> Session<E> {
 
     /// The size limit for the next event. When the send budget is scarce, waits until this client
     /// has read its buffered events, and returns a small limit.
-    async fn event_bytes(&self) -> usize {
+    async fn await_event_size_limit(&self) -> usize {
         if !self.service.send_budget().is_scarce() {
             return EVENT_BYTES;
         }

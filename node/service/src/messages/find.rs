@@ -37,8 +37,9 @@ pub struct Matches {
 }
 
 impl Service {
-    /// Searches the queues after `after` that the caller may peek at, for messages that have `text`
-    /// as their id, key or a header value, or in their body. Also returns where to continue.
+    /// Searches for messages that have `text` as their id, key or a header value, or in their body.
+    /// Starts after the queue named `after`, and skips queues that the caller may not peek at. Also
+    /// returns the `after` for the next call.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -79,7 +80,7 @@ impl Service {
                 newest_first: true,
                 ..Search::default()
             };
-            match self.find_in(context, search, has_parked).await {
+            match self.find_in_subscription(context, search, has_parked).await {
                 Ok(one) if one.is_complete && one.status.is_none() && one.messages.is_empty() => {}
                 Err(e @ QueryError::Refused(Refusal::PartitionRequired { .. })) => return Err(e),
                 // The queue or subscription was deleted meanwhile.
@@ -90,7 +91,7 @@ impl Service {
         Ok((found, next))
     }
 
-    async fn find_in(
+    async fn find_in_subscription(
         &self,
         context: &Context,
         search: Search,

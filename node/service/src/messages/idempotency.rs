@@ -94,8 +94,8 @@ impl Service {
             Refusal::UnknownProducer | Refusal::ProducerFenced { .. },
         )) = result
         {
-            // Forget the cached producer session, and retry with a new one. It expired while idle,
-            // or a client took it over.
+            // The cached producer session expired while idle, or a client took it over. Forget it,
+            // and retry with a new session.
             context
                 .served()?
                 .idempotency

@@ -10,7 +10,7 @@ use quorate_machine::reply::{LeftHow, Refusal, Settled};
 use quorate_storage::state::StateReader;
 use tokio::time::Instant;
 
-use super::settle::{Range, check_at_most, settle};
+use super::settle::{Range, build_settle, check_at_most};
 use super::transactions::Transaction;
 use crate::access::{Need, Subject};
 use crate::error::CommandError;
@@ -75,7 +75,7 @@ impl Service {
             let reasons = self.reason_set(shard, ranges.iter());
             pending.push((
                 consumer,
-                self.submit(context, settle(consumer, ranges, reasons))
+                self.submit(context, build_settle(consumer, ranges, reasons))
                     .await?,
             ));
         }
@@ -98,8 +98,8 @@ impl Service {
         Ok(holders.iter().zip(&leases).map(result).collect())
     }
 
-    /// Settles each lease in its own transaction. Results and progress need a transaction, and a
-    /// shared transaction would fail for all leases if one were refused.
+    /// Settles each lease in its own transaction. Only a transaction can store a message's result
+    /// or progress. A shared transaction would fail for all leases if one were refused.
     fn settle_singly<'a>(
         &'a self,
         context: &'a Context,

@@ -97,8 +97,9 @@ impl Service {
         context: &Context,
         search: Search,
     ) -> Result<(u64, u64), QueryError> {
-        // Some messages are parked only because their key is parked. A position range or a filter
-        // never selects those, as in the state machine.
+        // Some messages are parked only because another message with their key is parked. Do not
+        // count them if the search has a position range or a filter. The state machine selects
+        // parked messages by the same rule.
         let Selector {
             from_position,
             to_position,

@@ -46,7 +46,7 @@ impl Service {
         if context.served()?.lanes.add(&key, (message, reply))? {
             self.0
                 .background
-                .spawn(self.clone().write_lane(context.clone(), key));
+                .spawn(self.clone().publish_gathered(context.clone(), key));
         }
         let positions = vec![stored.await.unwrap_or(Err(CommandError::Unknown))?];
         Ok(Transacted {
@@ -59,7 +59,7 @@ impl Service {
         })
     }
 
-    async fn write_lane(self, context: Context, key: LaneKey) {
+    async fn publish_gathered(self, context: Context, key: LaneKey) {
         while let Some(group) = context
             .served()
             .ok()
@@ -69,12 +69,12 @@ impl Service {
             // outcome.
             self.0
                 .stopping
-                .run_until_cancelled(Box::pin(self.write_group(&context, &key.1, group)))
+                .run_until_cancelled(Box::pin(self.publish_group(&context, &key.1, group)))
                 .await;
         }
     }
 
-    async fn write_group(&self, context: &Context, queue: &str, group: Vec<Waiting>) {
+    async fn publish_group(&self, context: &Context, queue: &str, group: Vec<Waiting>) {
         let write = async |messages: Vec<Bytes>| {
             let done = self
                 .publish_batch(context, queue.into(), messages, None)

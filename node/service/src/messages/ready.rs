@@ -40,8 +40,9 @@ fn counts_digest(stat: &Stat) -> CountsDigest {
 
 impl Service {
     /// Waits up to `wait_ms` for a ready message. If one is ready, returns a digest of the
-    /// subscription's message counts. `tried` is the digest at which a receive last returned
-    /// nothing.
+    /// subscription's message counts. `tried` is the digest from before the caller's last empty
+    /// receive. While the digest still equals `tried`, the wait continues for up to
+    /// `RETRY_UNCHANGED`.
     ///
     /// # Errors
     /// See [`QueryError`].

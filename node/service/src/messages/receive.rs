@@ -107,7 +107,8 @@ impl Service {
         }
         let deadline = Instant::now() + Duration::from_millis(wanted.wait_ms);
         let source = (wanted.queue, or_default(wanted.subscription));
-        // Attach as a passive consumer, so that a single poll does not delete an auto-delete queue.
+        // Attach as a passive consumer. An auto-delete queue ignores passive consumers, so the end
+        // of this short session does not delete the queue.
         let version = self.shard(context)?.replica.written_version();
         let has_roles = version >= EXCHANGES;
         let attach = Attach {

@@ -143,8 +143,8 @@ fn contains(body: &[u8], text: &str) -> bool {
 }
 
 impl Service {
-    /// Up to `count` matching messages (0 means 20). `shorten` may cut a body before it counts
-    /// against the page's size.
+    /// Returns up to `count` matching messages (0 means 20). `shorten` is called on each match and
+    /// may truncate its body. Only the shortened message counts towards the page's size limit.
     ///
     /// # Errors
     /// See [`QueryError`].

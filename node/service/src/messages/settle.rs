@@ -37,7 +37,11 @@ pub struct Range {
 }
 
 /// Builds a consumer's settle command. Ranges with the same reason share one copy of it.
-pub(crate) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) -> command::Settle {
+pub(crate) fn build_settle(
+    consumer: u64,
+    ranges: Vec<Range>,
+    mut reasons: Reasons,
+) -> command::Settle {
     let ranges = ranges
         .into_iter()
         .map(|range| to_command_range(range, &mut reasons))
@@ -213,13 +217,13 @@ mod tests {
         let numbers = |settle: &command::Settle| -> Vec<u32> {
             settle.ranges.iter().map(|range| range.reason).collect()
         };
-        let kept = settle(7, ranges.clone(), Reasons::new(true));
+        let kept = build_settle(7, ranges.clone(), Reasons::new(true));
         assert_eq!(
             numbers(&kept),
             [1, 0, 2, 1, command::SettleRange::REASON_TOO_LONG, 2, 3]
         );
         assert_eq!(kept.reasons, ["b", "a", &long[1..]]);
-        let forgotten = settle(7, ranges, Reasons::new(false));
+        let forgotten = build_settle(7, ranges, Reasons::new(false));
         let invalid = command::SettleRange::REASON_TOO_LONG;
         assert_eq!(
             numbers(&forgotten),

@@ -398,8 +398,8 @@ impl Service {
             .await
     }
 
-    /// Checks a transaction's size and rate, removes forged user ids, and checks its changes to
-    /// fan-ins and events.
+    /// Checks a transaction's size, and applies the publish rate limit. Also removes forged user
+    /// ids, and checks the transaction's changes to fan-ins and events.
     async fn throttle_and_check(
         &self,
         context: &Context,
@@ -545,8 +545,8 @@ impl Service {
         Ok(())
     }
 
-    /// Waits, as `arrival` specifies, for the messages that are relayed to other partitions.
-    /// Returns their `span` if they may not have arrived yet.
+    /// Waits, as `arrival` specifies, for the messages that are relayed to other partitions. `span`
+    /// has their relay sequence numbers, and is returned if they may not have arrived yet.
     async fn await_arrival(
         &self,
         context: &Context,

@@ -47,7 +47,8 @@ impl RunQuery {
 }
 
 impl Service {
-    /// Reads a run and a page of its journal, after the query's wait.
+    /// Reads a run and a page of its journal. First waits up to `query.wait_ms` for the run to end
+    /// or be parked, or for the journal entry that the query awaits.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -128,14 +128,22 @@ impl Service {
         );
         let mut samples = found.to_samples(&shard);
         // A shard that is down must not hold up the scrape.
-        let _ =
-            tokio::time::timeout(LAG_TIMEOUT, self.gather_lag(context, names, &mut samples)).await;
+        let _ = tokio::time::timeout(
+            LAG_TIMEOUT,
+            self.gather_kafka_lag(context, names, &mut samples),
+        )
+        .await;
         samples.add(&m::TRANSIT, &[&shard], messages);
         samples.add(&m::TRANSIT_BLOCKED, &[&shard], blocked.as_secs());
         Ok(samples)
     }
 
-    async fn gather_lag(&self, context: &Context, namespaces: Vec<String>, samples: &mut Samples) {
+    async fn gather_kafka_lag(
+        &self,
+        context: &Context,
+        namespaces: Vec<String>,
+        samples: &mut Samples,
+    ) {
         let shard = context.shard().to_string();
         let mut left = self.0.gathered.subscriptions_max;
         for name in namespaces {
@@ -211,6 +219,8 @@ impl Service {
 }
 
 impl Totals {
+    /// Keeps the `subscriptions_max` subscriptions with the largest backlogs, and adds the rest to
+    /// the totals in `others`.
     fn keep_longest(&mut self, subscriptions_max: usize) {
         let backlog = |of: &SubscriptionStats| of.stat.length + of.stat.pending_copies;
         self.longest.sort_by(|one, other| {

@@ -130,8 +130,9 @@ impl Service {
                 0 => connected_ms.saturating_sub(DELAY_MS_MAX),
                 given => given,
             };
-            // A client that got no answer may have connected elsewhere and carried on. Its old
-            // `CONNECT` must not clean that session, nor may its old packets be stored again.
+            // A client that got no answer may have connected elsewhere and continued its session.
+            // Its delayed `CONNECT` must not discard that session with a clean start. The packets
+            // that followed that `CONNECT` must not be stored again either.
             let is_outdated = |row: &Row| {
                 let ended_ms = served.mqtt_sessions.ended_connected_ms(&id);
                 row.connection != connection.number
@@ -139,7 +140,7 @@ impl Service {
                     && !planted(Bug::LateConnectServed)
             };
             if !open.resume {
-                self.check_open(context, &open).await?;
+                self.check_will_and_version(context, &open).await?;
                 let previous = served.mqtt_sessions.holder(&id);
                 if let Some(previous) = previous.filter(|it| it.connection != connection.number) {
                     if is_outdated(&Session::load(self, context, &id.1).await?.row) {
@@ -166,7 +167,8 @@ impl Service {
                 served.mqtt_sessions.set_deadline(&id, Some(at_ms));
                 session.take_over(connection, open, connected_ms).await?;
                 if session.row.was_present {
-                    // The previous connection could commit until the takeover was stored.
+                    // Until the takeover was stored, the previous connection could still change the
+                    // record of unfinished QoS 2 exchanges.
                     session.reload_packets().await?;
                 }
             }
@@ -256,7 +258,11 @@ impl Service {
         Ok(session.lock)
     }
 
-    async fn check_open(&self, context: &Context, open: &Open) -> Result<(), CommandError> {
+    async fn check_will_and_version(
+        &self,
+        context: &Context,
+        open: &Open,
+    ) -> Result<(), CommandError> {
         if let Some(will) = &open.will {
             will.check(context)?;
         }

@@ -129,8 +129,8 @@ impl Session {
         .into())
     }
 
-    /// Stores the cursor for copying retained messages to a new subscription, if any may match its
-    /// filter.
+    /// If any retained message may match a new subscription's filter, stores the cursor for copying
+    /// such messages.
     pub(super) async fn begin_copy(&mut self, filter: &str) -> Result<(), CommandError> {
         if self.may_have_retained(filter).await? {
             (self.copies.cursors).insert(filter.into(), Cursor::default());

@@ -42,8 +42,9 @@ pub struct Will {
     pub delay_seconds: u32,
 }
 
-/// The subscriptions whose retained messages are still being copied. This has its own KV key,
-/// because a change to the session's key would fail the connection's in-flight transaction.
+/// The subscriptions whose retained messages are still being copied. They are stored apart from the
+/// session's KV key. A connection's in-flight transaction requires that key to be unchanged, so
+/// storing a cursor there would fail the transaction.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Copies {
     /// The copy's progress for each topic filter.

@@ -50,7 +50,8 @@ impl Service {
             let mut session = Session::load(self, context, &connection.client_id).await?;
             session.check_holder(connection.number)?;
             // Do not recreate a deleted queue. Its deletion also removed the bindings of the
-            // session's other subscriptions, and a new queue would hide that.
+            // session's other subscriptions. With a new queue, those subscriptions would look
+            // intact but receive nothing.
             if session.has_lost_queue(&text).await? {
                 return Err(invalid("holder", "the session's queue was deleted").into());
             }
@@ -128,7 +129,8 @@ impl Service {
     }
 }
 
-/// Checks that the caller may receive these topics, through the filter's queue.
+/// Parses the topic filter `text`. Checks that the caller may receive its topics, and may use the
+/// queue that delivers them.
 pub(super) fn permit_filter<'a>(
     context: &Context,
     connection: &Connection,
@@ -189,7 +191,7 @@ impl Session {
             ),
             None => (Order::Total, None),
         };
-        if !self.exists(&binding.target).await? {
+        if !self.queue_exists(&binding.target).await? {
             let declare = queue_declaration(binding.target.clone(), order);
             Box::pin(service.declare_queue(context, declare)).await?;
         }
@@ -237,7 +239,7 @@ impl Session {
     pub(super) async fn has_lost_queue(&self, unfinished: &str) -> Result<bool, CommandError> {
         let mut all = (self.row.subscriptions.iter()).filter(|it| it.filter != unfinished);
         let has_own = all.any(|it| parse(&it.filter).is_ok_and(|it| it.shared_queue.is_none()));
-        Ok(has_own && !self.exists(&client_queue(&self.client_id)).await?)
+        Ok(has_own && !self.queue_exists(&client_queue(&self.client_id)).await?)
     }
 
     /// Takes over the stored subscriptions for a new connection. A subscription is suspended if the
@@ -319,7 +321,7 @@ impl Session {
         Ok(is_member)
     }
 
-    async fn exists(&self, queue: &str) -> Result<bool, CommandError> {
+    async fn queue_exists(&self, queue: &str) -> Result<bool, CommandError> {
         let found = self
             .service
             .declared_queue(&self.node_context()?, queue)
