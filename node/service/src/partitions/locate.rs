@@ -12,7 +12,7 @@ use crate::shards::ShardId;
 use crate::{Context, Service, or_default};
 
 /// How often a waiting call checks for shards without a leader. The call must respond within one
-/// second, because clients then retry it.
+/// second, because clients retry it after that time.
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Service {

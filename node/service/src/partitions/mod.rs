@@ -60,7 +60,7 @@ impl Service {
         let command = match partitions {
             0 | 1 => create.into(),
             _ => {
-                self.partition_command(
+                self.flag_missing_partitions(
                     context,
                     PartitionQueue {
                         create,
@@ -137,8 +137,8 @@ impl Service {
         self.set_partitions(context, name, command).await
     }
 
-    /// Lets a newly partitioned queue deliver in all its `partitions`, although partition 0 has
-    /// older messages.
+    /// Lets all partitions of a newly partitioned queue deliver, without waiting for partition 0 to
+    /// finish its older messages. `partitions` is the queue's current partition count.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -157,7 +157,8 @@ impl Service {
     }
 
     /// Like [`Service::repartition`] with `remap_keys`, but safe to retry. If the queue already has
-    /// this many partitions, the namespace's partition-local KV keys are not spread over them.
+    /// this many partitions, `repartition` would spread the namespace's partition-local KV keys
+    /// over them. This method leaves the keys as they are.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -224,7 +225,7 @@ impl Service {
             raises: true,
             ..command
         };
-        let command = self.partition_command(context, command).await?;
+        let command = self.flag_missing_partitions(context, command).await?;
         self.propose_any(context, check(context, command)?, None)
             .await
             .map(drop)
@@ -255,9 +256,10 @@ impl Service {
     }
 
     /// Completes a command that partitions a queue, by setting `lacks_partitions` if the namespace
-    /// has too few partitions. The state machine reports that error only after all other checks
-    /// pass. The client reacts to it by adding partitions, and that can create permanent shards.
-    async fn partition_command(
+    /// has too few partitions. The client reacts to that error by adding partitions, which can
+    /// create permanent shards. So the error is left to the state machine, which reports it only
+    /// after all other checks pass.
+    async fn flag_missing_partitions(
         &self,
         context: &Context,
         command: PartitionQueue,
@@ -313,8 +315,8 @@ impl Service {
     }
 
     /// Adds partitions to a namespace until it has `partitions` or a short deadline passes, and
-    /// returns the current count. Only the first `shards` partitions choose a shard. Later
-    /// partitions reuse those shards.
+    /// returns the current count. A shard is chosen for each of the first `shards` partitions.
+    /// Later partitions reuse those shards.
     ///
     /// # Errors
     /// See [`CommandError`].

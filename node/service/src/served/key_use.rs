@@ -106,8 +106,8 @@ fn depends_on_partition(transaction: &Transact) -> bool {
         })
 }
 
-/// Whether the consumer may have sent transactions to an earlier leader. This node would not have
-/// seen those transactions.
+/// Whether the consumer may have been attached to an earlier leader. This node would not have seen
+/// the transactions that the consumer sent there.
 fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
     consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
 }

@@ -1,5 +1,5 @@
-//! Refuses to partition a queue while its usage would break message order. Order is normally kept
-//! by holding back the new partitions until the older messages are done.
+//! Refuses to partition a queue if the way it is used would then break message order. Order is
+//! normally kept by holding back the new partitions until the older messages are done.
 
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ pub(crate) struct OrderHazards {
     /// queue is partitioned, and be overtaken by later messages from the same source partition.
     pub(crate) passed_on: LastUse,
     /// Uses by handlers that publish to their own queue. New partitions are held back until the
-    /// older messages are done. If one fills up meanwhile, the handlers of those older messages
-    /// could wait forever.
+    /// older messages are done. If a new partition fills up meanwhile, the handlers of those older
+    /// messages could wait forever to publish to it.
     feeds_itself: LastUse,
     /// The last leader change or split import. This node may not have seen the queue uses from
     /// before then, because they went to another node.
@@ -50,6 +50,7 @@ struct Traits {
 }
 
 impl OrderHazards {
+    /// Records whether the transaction publishes to the queue of its first settled lease.
     pub(crate) fn record(&self, transaction: &Transact) {
         let Some(lease) = transaction.settle.first() else {
             return;

@@ -16,8 +16,8 @@ use crate::shards::ShardId;
 const AWAITED_MAX: usize = 4096;
 const PROBED_MAX: usize = 1024;
 
-/// A leader's cache of partition 0's answers to probes about queues that this shard's partitions
-/// lack.
+/// A leader's cache of partition 0's answers to probes. The probes are about queues that do not
+/// exist in this shard's partitions.
 #[derive(Default)]
 pub(crate) struct Probed {
     /// When a probe last succeeded, by namespace, queue and the message fields that decide
@@ -87,6 +87,8 @@ pub(crate) struct Overtaking {
 pub(crate) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
 
 impl Awaited {
+    /// How long ago the change numbered `step` first postponed a transaction. The first call for a
+    /// change starts its timer.
     pub(crate) fn age(&self, step: u64) -> Duration {
         let mut all = self.0.lock();
         let age = all.entry(step).or_insert_with(Instant::now).elapsed();

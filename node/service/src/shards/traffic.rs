@@ -63,7 +63,7 @@ impl Traffic {
         let now = Instant::now();
         self.in_term(term, |term| {
             if let Some((sum, at)) = term.sums.get_mut(name) {
-                *sum = *sum * self.decay(now.saturating_duration_since(*at)) + cost;
+                *sum = *sum * self.decay_factor(now.saturating_duration_since(*at)) + cost;
                 *at = now;
             } else if (term.sums.len() as u64) < NAMESPACES_MAX {
                 term.sums.insert(name.into(), (cost, now));
@@ -74,7 +74,7 @@ impl Traffic {
     /// The rate of a namespace, given by its stored name.
     pub(super) fn of(&self, term: u64, name: &str) -> u64 {
         self.in_term(term, |term| {
-            let sum = term.sums.get(name).map_or(0.0, |sum| self.current(sum));
+            let sum = term.sums.get(name).map_or(0.0, |sum| self.decayed_sum(sum));
             self.rate(sum, term)
         })
     }
@@ -83,8 +83,8 @@ impl Traffic {
     /// measure it.
     pub(super) fn total(&self, term: u64) -> Option<u64> {
         self.in_term(term, |term| {
-            term.sums.retain(|_, sum| self.current(sum) >= 1.0);
-            let sum = term.sums.values().map(|sum| self.current(sum)).sum();
+            term.sums.retain(|_, sum| self.decayed_sum(sum) >= 1.0);
+            let sum = term.sums.values().map(|sum| self.decayed_sum(sum)).sum();
             (term.begun.elapsed() >= self.window / 2).then(|| self.rate(sum, term))
         })
     }
@@ -97,18 +97,18 @@ impl Traffic {
         work(&mut term)
     }
 
-    fn decay(&self, age: Duration) -> f64 {
+    fn decay_factor(&self, age: Duration) -> f64 {
         (-age.div_duration_f64(self.window)).exp()
     }
 
-    fn current(&self, (sum, at): &(f64, Instant)) -> f64 {
-        sum * self.decay(at.elapsed())
+    fn decayed_sum(&self, (sum, at): &(f64, Instant)) -> f64 {
+        sum * self.decay_factor(at.elapsed())
     }
 
     /// Converts a decayed sum to bytes per second. Early in a Raft term, it corrects for the part
     /// of the averaging window that has no data yet.
     fn rate(&self, sum: f64, term: &Term) -> u64 {
-        let covered = 1.0 - self.decay(term.begun.elapsed().max(WINDOW_MIN));
+        let covered = 1.0 - self.decay_factor(term.begun.elapsed().max(WINDOW_MIN));
         (sum / covered / self.window.as_secs_f64()) as u64
     }
 }

@@ -119,8 +119,8 @@ impl Service {
         Ok(target)
     }
 
-    /// Asks the source of the split under way to abort it. The split completes if the source has
-    /// already released its namespaces.
+    /// Asks the source shard to abort the current split. The split completes anyway if the source
+    /// has already released its namespaces.
     ///
     /// # Errors
     /// See [`CommandError`].

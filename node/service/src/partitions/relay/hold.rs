@@ -2,10 +2,10 @@
 //! change to a fan-in or an event) may publish a message in partition 0. That message is held back
 //! until the step's source partition has relayed its earlier messages.
 //!
-//! A held message also delays the rest of its outbox. It therefore waits for earlier messages only
-//! if whatever blocks them would block that outbox too. It does not wait for a source that is down,
-//! or for messages that are blocked by the byte quota, because the held message is exempt from that
-//! quota. A source that cannot reach the target takes a [detour](super::detour).
+//! A held message also delays the rest of its outbox. So it waits for earlier messages only if
+//! their obstacle would block that outbox anyway. It does not wait for a source that is down. Nor
+//! does it wait for messages that are blocked by the byte quota, from which the held message is
+//! exempt. A source that cannot reach the target takes a [detour](super::detour).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -125,6 +125,9 @@ impl Service {
         Ok(())
     }
 
+    /// Asks partition `source` for the sequence number of its oldest unrelayed batch for the
+    /// outbox's queue and target. Returns `u64::MAX` if there is none or the source is down, and 0
+    /// if the source should answer again soon.
     async fn probe_oldest_unsent(&self, served: &Served, outbox: &Outbound, source: u32) -> u64 {
         let question = Relay {
             namespace: bind(&outbox.namespace, source),

@@ -1,10 +1,10 @@
 //! Finds the partition that stores a join (a fan-in or an event), and asks that partition whether
 //! it would accept a step, such as a finished part or a signal.
 //!
-//! The record is in partition 0, unless a client from before version 7 left it in another
-//! partition. A shard that does not answer is skipped: the step then commits, and waits for
-//! partition 0. A signal fails instead if its waiter may be in the skipped shard, because the
-//! signal would never reach the waiter.
+//! A join is stored in partition 0, unless a client from before format version 7 stored it in
+//! another partition. A shard that does not answer is skipped: the step then commits, and waits to
+//! be relayed to partition 0. A signal fails instead if its waiter (the message that it triggers)
+//! may be in the skipped shard, because the signal would never reach the waiter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -161,8 +161,9 @@ impl Service {
         join.home = answer.home.unwrap_or(0);
         let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
         match probe::check_refusal(&answer, &join.queue) {
-            // Accept the change to the fan-in or event even though the relay backlog is full. The
-            // change may be needed to drain that backlog.
+            // Accept the change to the fan-in or event even though the queue's relay backlog is
+            // full, because the change may be needed to drain that backlog. Refuse it only if this
+            // partition is already relaying too many such changes.
             Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),
             checked => Ok(checked?),
         }

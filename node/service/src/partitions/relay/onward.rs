@@ -1,9 +1,9 @@
 //! Relays parcels (batches of messages) that the target partition may forward to further
 //! partitions.
 //!
-//! A publish is confirmed when its parcel is trimmed, so the source keeps an accepted parcel until
-//! all its messages have arrived. Meanwhile the source sends later parcels, which may be for other
-//! partitions.
+//! A publish is confirmed when its parcel is removed from the source's outbox. So the source keeps
+//! an accepted parcel until all its messages have reached their final partitions. Meanwhile the
+//! source sends later parcels, which may be for other partitions.
 
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ impl Service {
             changes.mark_unchanged();
             let new = from(served.accepted_below(outbox));
             if new.is_empty() {
-                if served.is_empty(outbox) || changes.changed().await.is_err() {
+                if served.is_outbox_empty(outbox) || changes.changed().await.is_err() {
                     return;
                 }
                 continue;

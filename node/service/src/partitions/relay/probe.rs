@@ -1,10 +1,10 @@
 //! Probes partition 0 about a transaction's messages before another partition commits them. Only
 //! partition 0 has all queues, routes and exchanges.
 //!
-//! Subjects and exchanges are resolved each time, and their messages are then relayed per queue, so
-//! that a full queue delays no other. The probe for a named queue only catches misspellings: if it
-//! gets no answer, the transaction commits and its messages wait, unless the queue may have a rule
-//! that this partition does not know.
+//! Subjects and exchanges are resolved to queues for each transaction. Their messages are then
+//! relayed per queue, so that a full queue delays no other. The probe for a named queue only
+//! catches misspellings. If it gets no answer, the transaction commits and its messages wait. The
+//! exception is a queue that may have a schema rule unknown to this partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -96,7 +96,9 @@ impl Service {
             .iter()
             .filter(|(queue, _)| queue != EXCHANGES && !is_local(queue))
         {
-            let each = messages.iter().map(|encoded| probe_fields(queue, encoded));
+            let each = messages
+                .iter()
+                .map(|encoded| reduce_for_probe(queue, encoded));
             outlines
                 .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
@@ -334,7 +336,7 @@ pub(crate) fn decode(encoded: &Bytes) -> Message {
 }
 
 /// Reduces a message to the fields that decide whether a target accepts it.
-fn probe_fields(queue: &str, encoded: &Bytes) -> Message {
+fn reduce_for_probe(queue: &str, encoded: &Bytes) -> Message {
     let whole = decode(encoded);
     if queue.is_empty() {
         return Message {

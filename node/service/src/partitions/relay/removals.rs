@@ -1,9 +1,9 @@
 //! Keeps the changes to a fan-in or an event (its steps) in order with its removals (deletions and
 //! cancels).
 //!
-//! A request waits while another partition relays a step or removal of the same fan-in or event
-//! that the request must not overtake. A shard that is down is skipped, unless the request deletes
-//! a fan-in or event that a step from that shard could still complete.
+//! A request waits if it would overtake a step or removal of the same fan-in or event that another
+//! partition is still relaying. A shard that is down is normally skipped. It is not skipped if the
+//! request deletes a fan-in or event that a step from that shard could still complete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,8 +71,9 @@ impl Service {
         probe::fail_unless_committed(&context.served()?.shard, all, error).await
     }
 
-    /// Checks that no change to the fan-in or event `key` is still being relayed, before it is
-    /// removed or the message that waits for it is rescheduled.
+    /// Checks that no change to the fan-in or event `key` is still being relayed. Call it before
+    /// removing the fan-in or event, or rescheduling the message that waits for it. `discards`
+    /// means that the caller deletes it even if it is still open, without cancelling that message.
     pub(crate) async fn check_no_step(
         &self,
         context: &Context,
@@ -119,6 +120,8 @@ impl Service {
         }
     }
 
+    /// Sends the probe `question` to each of the namespace's shards. Fails if their answers show
+    /// that the request must wait; see [`check_answers`].
     async fn check_outboxes(
         &self,
         served: &Served,

@@ -40,7 +40,7 @@ pub(super) struct Sent {
 }
 
 impl Served {
-    pub(super) fn is_empty(&self, outbox: &Outbound) -> bool {
+    pub(super) fn is_outbox_empty(&self, outbox: &Outbound) -> bool {
         !read::has_outbox(&self.shard.state().read(), &outbox.key).unwrap_or(false)
     }
 }

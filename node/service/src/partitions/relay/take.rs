@@ -188,10 +188,10 @@ impl Service {
                     return Err(CommandError::Internal(problem.into()));
                 }
             };
-        // Before format version 7, the messages must reach their final partitions before this
-        // responds, because the source partition confirms every accepted batch to its clients. For
-        // a named queue, `pending` below checks the arrival instead, since `span` may include the
-        // source's own batches.
+        // Before format version 7, the source partition confirms every accepted batch to its
+        // clients. So respond only once the messages have reached their final partitions. If the
+        // relay names a queue, `pending` below checks the arrival instead, because `span` may
+        // include the source's own batches.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.
             served

@@ -94,8 +94,9 @@ impl Session {
 }
 
 impl Hub {
-    /// Subscribes to a counter of changes in where requests belong. It rises when a split moves
-    /// namespaces out of or into the shard, and when a queue's partitioning changes.
+    /// Subscribes to a counter of the changes that can move requests to another shard or partition.
+    /// It rises when a split moves namespaces out of or into the shard, and when a queue's
+    /// partitioning changes.
     pub fn moves(&self) -> tokio::sync::watch::Receiver<u64> {
         self.moves.subscribe()
     }

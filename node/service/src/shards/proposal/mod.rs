@@ -35,7 +35,7 @@ pub use gather::{Answer, Hold, Permit, Urgency};
 pub use limits::Limits;
 pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 
-/// The number of voters that a new cluster keeps, given the number of nodes that form it.
+/// Maps the number of nodes that form a new cluster to the number of voters that it keeps.
 pub type FirstVoters = Box<dyn Fn(usize) -> Option<usize> + Send + Sync>;
 
 /// How long a simulation may delay a proposal.

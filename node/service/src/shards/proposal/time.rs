@@ -261,7 +261,8 @@ struct Leading {
 }
 
 impl LeaderClock {
-    /// Records the latest applied timestamp. `term` is the current term.
+    /// Records the latest applied timestamp, `seen`, at the monotonic time `at`. `term` is the
+    /// current Raft term.
     fn observe(&mut self, seen: AppliedStamp, term: u64, at: Duration) {
         if seen.is_importing {
             // A split is importing into this shard, so continue from the source shard's time, as a
@@ -289,7 +290,9 @@ impl LeaderClock {
         }
     }
 
-    /// The current replicated time. `leads_in` is the term in which this node leads, if it does.
+    /// The replicated time at the monotonic time `at`. `leads_in` is the term in which this node
+    /// leads, if it does. `agreed` returns the time that a majority of the voters' clocks have
+    /// reached.
     fn time_ms(
         &mut self,
         leads_in: Option<u64>,
@@ -378,6 +381,7 @@ impl Leading {
         }
     }
 
+    /// Advances the time to the monotonic time `at`, and slews it towards the wall clock `wall_us`.
     fn advanced_to(self, wall_us: u64, at: Duration) -> Self {
         let passed = micros(at.saturating_sub(self.at));
         if passed < 1000 {
