@@ -27,7 +27,7 @@ use crate::messages::transactions::Transaction;
 use crate::shards::Shard;
 pub(super) use access::permit_key;
 pub(super) use publish::publish_while_leader;
-use row::{Row, check_message, write};
+use row::{Row, build_write, check_message};
 use timetable::Timetable;
 
 /// The maximum number of attempts when the schedule changes or fires concurrently.
@@ -142,7 +142,7 @@ impl Service {
                 paused,
             };
             match self
-                .write_schedule(context, write(&key, version, Some(&row)))
+                .write_schedule(context, build_write(&key, version, Some(&row)))
                 .await
             {
                 Err(CommandError::Refused(Refusal::PreconditionFailed { .. }))
@@ -186,7 +186,7 @@ impl Service {
             match self
                 .write_schedule(
                     context,
-                    write(&format!("{SCHEDULE_PREFIX}{name}"), version, Some(&row)),
+                    build_write(&format!("{SCHEDULE_PREFIX}{name}"), version, Some(&row)),
                 )
                 .await
             {
@@ -212,7 +212,7 @@ impl Service {
                 return Ok(());
             }
             match self
-                .write_schedule(context, write(&key, version, None))
+                .write_schedule(context, build_write(&key, version, None))
                 .await
             {
                 Err(CommandError::Refused(Refusal::PreconditionFailed { .. }))
@@ -222,8 +222,8 @@ impl Service {
         }
     }
 
-    /// The schedules on whose queues the caller has a permission, sorted by name, and whether there
-    /// are more.
+    /// Lists schedules sorted by name, and returns whether there are more. A schedule is listed
+    /// only if the caller has a permission on its queue.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -14,7 +14,7 @@ use quorate_machine::reply::Refusal;
 use quorate_simpoint::{Bug, buggify, planted};
 
 use super::access;
-use super::row::{Row, write};
+use super::row::{Row, build_write};
 use super::timetable::Timetable;
 use crate::access::Principal;
 use crate::error::CommandError;
@@ -222,7 +222,7 @@ async fn publish(
         .unwrap_or_default();
     let last_ms = due_ms.unwrap_or(row.last_ms);
     let key = format!("{SCHEDULE_PREFIX}{name}");
-    let mut change = write(
+    let mut change = build_write(
         &key,
         version,
         Some(&Row {

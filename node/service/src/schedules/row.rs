@@ -40,7 +40,7 @@ pub(super) struct Row {
 }
 
 /// Builds a transaction that writes or deletes the schedule's key if it still has `version`.
-pub(super) fn write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
+pub(super) fn build_write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
     let value: Bytes = row
         .map(|row| row.encode_to_vec().into())
         .unwrap_or_default();

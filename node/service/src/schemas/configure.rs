@@ -85,8 +85,8 @@ impl Service {
         let before = row.config.to_config();
         let mut config = before;
         change(&mut config);
-        // Setting the inherited compatibility level again needs only `publish` permission. KafkaJS
-        // sets the level whenever it registers a subject.
+        // A request that only sets the level that the subject already inherits needs just `publish`
+        // permission, because KafkaJS sets the level whenever it registers a subject.
         let only_repeats_level = config.mode == before.mode
             && before.level.is_none()
             && config.level == Some(registry.level(&row));

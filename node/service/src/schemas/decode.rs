@@ -21,7 +21,8 @@ const JSON_BYTES_MAX: usize = 8 << 20;
 const FAILURE_BYTES: usize = 128 << 10;
 
 impl Service {
-    /// Prefixes a body with its queue's `schema_id`, if any, for [`Self::decode_bodies`].
+    /// If the queue has a `schema_id`, prefixes the body with it, so that [`Self::decode_bodies`]
+    /// can find the schema.
     ///
     /// # Errors
     /// See [`SchemaError`].

@@ -11,8 +11,9 @@ use super::{Deleted, SchemaError, Version};
 use crate::{Context, Service};
 
 impl Service {
-    /// Deletes a version of a subject, or all versions and the subject's settings. Returns the
-    /// numbers. Only soft-deleted versions can be deleted permanently.
+    /// Deletes version `number` of a subject. With `None`, deletes all versions and the subject's
+    /// settings. Returns the deleted version numbers. Only soft-deleted versions can be deleted
+    /// permanently.
     ///
     /// # Errors
     /// See [`SchemaError`]. Some versions may have been deleted permanently.

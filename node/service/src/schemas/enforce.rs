@@ -60,7 +60,8 @@ impl Service {
         };
         let bodies = (0..).zip(messages).skip(stored);
         let bodies = bodies.map(|(index, encoded)| (index, body_of(encoded)));
-        Box::pin(self.validate_for(context, &rule, bodies.collect(), messages.len())).await
+        Box::pin(self.authorize_and_validate(context, &rule, bodies.collect(), messages.len()))
+            .await
     }
 
     /// Like [`Self::validate_batch`], for Kafka's records.
@@ -82,10 +83,10 @@ impl Service {
                 bodies.push((index, body));
             }
         }
-        Box::pin(self.validate_for(context, &rule, bodies, batch.lengths.len())).await
+        Box::pin(self.authorize_and_validate(context, &rule, bodies, batch.lengths.len())).await
     }
 
-    async fn validate_for(
+    async fn authorize_and_validate(
         &self,
         context: &Context,
         rule: &QueueRule,

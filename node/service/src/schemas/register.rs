@@ -86,14 +86,14 @@ impl Service {
             .await?;
         let id = match registry.get(&rows::fingerprint_key(&candidate.fingerprint))? {
             Some(id) => id,
-            None => registry.next_id()?,
+            None => registry.allocate_id()?,
         };
         let version = Version {
             number: next_number(&subject)?,
             id,
             is_deleted: false,
         };
-        registry.add(subject, candidate, version).await
+        registry.add_version(subject, candidate, version).await
     }
 
     /// Adds a schema to a subject with the id and version number in `import`, without checking its
@@ -158,7 +158,7 @@ impl Service {
             is_deleted: import.is_deleted,
         };
         registry.state.last_id = registry.state.last_id.max(import.id);
-        registry.add(subject, candidate, version).await
+        registry.add_version(subject, candidate, version).await
     }
 
     /// Checks that a subject's compatibility level allows a schema as its next version. With
@@ -288,7 +288,7 @@ impl Registry<'_> {
         Ok(())
     }
 
-    fn next_id(&mut self) -> Result<u32> {
+    fn allocate_id(&mut self) -> Result<u32> {
         let state = &mut self.state;
         if state.numbers_from != self.numbers_from {
             state.numbers_from = self.numbers_from;
@@ -298,7 +298,7 @@ impl Registry<'_> {
         Ok(state.last_id)
     }
 
-    async fn add(
+    async fn add_version(
         &mut self,
         mut subject: SubjectRow,
         candidate: Candidate,

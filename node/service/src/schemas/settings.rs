@@ -14,8 +14,8 @@ use crate::error::{CommandError, QueryError};
 use crate::{Context, Service};
 
 impl Service {
-    /// Runs a command that gives a queue these settings, or deletes the queue. When this returns, a
-    /// changed schema rule applies in all reachable partitions.
+    /// Runs a command that gives a queue these settings, or deletes the queue. A new schema rule is
+    /// checked first. When this returns, a changed rule applies in all reachable partitions.
     pub(crate) async fn with_schema_rule_checks<T>(
         &self,
         context: &Context,
