@@ -16,12 +16,12 @@ use crate::tx::Tx;
 /// the name of the affected object.
 pub type AuditEvent<'a> = (Act, &'a str, String);
 
-fn or_default(name: &str) -> &str {
+fn name_or_default(name: &str) -> &str {
     if name.is_empty() { "default" } else { name }
 }
 
 pub(crate) fn queue_event<'a>(act: Act, namespace: &'a str, queue: &str) -> Option<AuditEvent<'a>> {
-    Some((act, or_default(namespace), queue.to_owned()))
+    Some((act, name_or_default(namespace), queue.to_owned()))
 }
 
 pub(crate) fn sub_event<'a>(
@@ -32,8 +32,8 @@ pub(crate) fn sub_event<'a>(
 ) -> Option<AuditEvent<'a>> {
     Some((
         act,
-        or_default(namespace),
-        format!("{queue}/{}", or_default(sub)),
+        name_or_default(namespace),
+        format!("{queue}/{}", name_or_default(sub)),
     ))
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn bind_event(op: &Bind) -> Option<AuditEvent<'_>> {
     };
     Some((
         act,
-        or_default(&op.namespace),
+        name_or_default(&op.namespace),
         format!("{} -> {}", op.binding.source, op.binding.target),
     ))
 }

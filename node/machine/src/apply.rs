@@ -123,7 +123,7 @@ fn apply_entry<S: Store>(
         let Some(op) = op else { continue };
         let act = audit_record(by, &op, tx.version);
         tx.caller = caller.map_or(0, |caller| caller.user);
-        let outcome = match is_permitted(&mut tx, caller)? {
+        let outcome = match is_caller_unchanged(&mut tx, caller)? {
             true => apply_command(&mut tx, op)?,
             false => Err(Refusal::AccessChanged),
         };
@@ -191,7 +191,10 @@ fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
 
 /// Whether the calling user is unchanged since the command was authorized, judged by the revision
 /// of the user's record.
-fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<bool, StoreError> {
+fn is_caller_unchanged<S: Store>(
+    tx: &mut Tx<'_, S>,
+    caller: Option<Caller>,
+) -> Result<bool, StoreError> {
     match caller {
         Some(_) if planted(Bug::CallerNotHeld) => Ok(true),
         // Only the anonymous user (id 0) can have revision 0.

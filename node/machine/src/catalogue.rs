@@ -129,7 +129,7 @@ impl Catalogue {
 
     /// The records in which a shard's `copy` differs from this catalogue. Transfers of a deleted
     /// user's exchanges and bindings come first. That way, every exchange and binding has an owner
-    /// between two sync commands.
+    /// even while a sync is only partly applied.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {
             copy.heirs

@@ -26,8 +26,9 @@ pub(crate) struct Digested<'a, S> {
     /// Caches the most recently read chunks (stored message batches), newest last. Their rows are
     /// long, and are often read repeatedly, such as once per message.
     memos: RefCell<Vec<Memo>>,
-    /// Caches whether the table of pending garbage collection is empty. It usually is, so the cache
-    /// saves a lookup for each kind of pending work. `None` until the first lookup.
+    /// Caches whether the table of pending garbage collection is empty. The table is searched once
+    /// for each kind of pending work, and is usually empty, so the cache saves those searches.
+    /// `None` until the first lookup.
     garbage_empty: Cell<Option<bool>>,
     /// The digest as of [`Digested::begin`]. Set only while writes can be rolled back.
     sum_before: Option<u128>,
@@ -147,9 +148,9 @@ impl<'a, S: Store> Digested<'a, S> {
         value: Bytes,
     ) -> Result<(), StoreError> {
         if let Some(old) = old {
-            self.subtract(key, old);
+            self.subtract_from_digest(key, old);
         }
-        self.add(key, &value);
+        self.add_to_digest(key, &value);
         self.charge_row_access(value.len());
         self.invalidate(key);
         self.save_old_value(key, old);
@@ -197,7 +198,7 @@ impl<'a, S: Store> Digested<'a, S> {
         {
             return Err(corruption_error("has an unexpected value", key));
         }
-        self.subtract(key, old);
+        self.subtract_from_digest(key, old);
         self.charge_row_access(old.len());
         self.invalidate(key);
         self.save_old_value(key, Some(old));
@@ -253,7 +254,7 @@ impl<'a, S: Store> Digested<'a, S> {
         )
     }
 
-    fn add(&mut self, key: &Key, value: &[u8]) {
+    fn add_to_digest(&mut self, key: &Key, value: &[u8]) {
         if is_digested(key) {
             self.sum = self
                 .sum
@@ -261,7 +262,7 @@ impl<'a, S: Store> Digested<'a, S> {
         }
     }
 
-    fn subtract(&mut self, key: &Key, value: &[u8]) {
+    fn subtract_from_digest(&mut self, key: &Key, value: &[u8]) {
         if is_digested(key) {
             self.sum = self
                 .sum

@@ -76,8 +76,8 @@ pub(crate) fn position_of<S: Store>(
     }
 }
 
-/// The position of the message with this id, if it is in the queue. `gone` caches the positions of
-/// the last batch that was found to be completely finished.
+/// The position of the message with this id, if it is in the queue. `gone` is a cache: see
+/// [`is_in_queue`].
 fn find<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -1,8 +1,8 @@
 //! The records of fan-ins and events. They are JSON values in the KV, in a format that clients from
 //! before version 7 read and write themselves.
 //!
-//! Such a client fails on a variant that it does not know. The failure is intended: otherwise the
-//! client would drop a timeout, or start a second record for the same name.
+//! Such a client fails on a `Record` variant that it does not know. The failure is intended:
+//! otherwise the client would drop a timeout, or start a second record for the same name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -48,7 +48,8 @@ impl Joining {
     pub(crate) fn of(parcel: &Parcel) -> Self {
         match parcel.is_join {
             false => Self::No,
-            // Allow for the headers added to the message, which include the event's payload.
+            // The message may exceed `KEPT_MESSAGE_BYTES_MAX`, because headers were added to it,
+            // including the event's payload.
             true if parcel.messages.len() <= KEPT_MESSAGE_BYTES_MAX + 2 * EVENT_BYTES_MAX => {
                 Self::Exempt
             }
@@ -120,7 +121,8 @@ pub(crate) struct Continuation {
     #[serde(default)]
     pub(crate) due_ms: u64,
     /// The partition that stores the state of the fan-in or event, as `namespace@partition`. A
-    /// timeout fires without a command, so it can learn the partition only from this field.
+    /// timeout is handled without a command that would name the partition, so the name is stored
+    /// here.
     #[serde(default)]
     pub(crate) namespace: String,
     /// The id and purge count ([`epoch`]) that the target queue had when the wait began. `None` if
@@ -189,6 +191,7 @@ impl Children {
         is_new
     }
 
+    /// The number of the fan-in's finished children.
     pub(crate) fn done(&self) -> u32 {
         self.of.saturating_sub(self.remaining)
     }
@@ -226,6 +229,7 @@ impl Continuation {
         self.epoch.is_none() || self.epoch == epoch
     }
 
+    /// Returns this continuation with a new due time.
     pub(crate) fn due_at(self, due_ms: u64) -> Self {
         Self { due_ms, ..self }
     }
@@ -246,8 +250,8 @@ impl Record {
         }
     }
 
-    /// Whether this is an incomplete fan-in, or an event that was only signalled or only waited
-    /// for.
+    /// Whether this is an incomplete fan-in, or an event that still lacks either its signal or its
+    /// wait.
     pub(crate) fn is_open(&self) -> bool {
         self.open_children().is_some()
             || matches!(
@@ -285,8 +289,8 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
             .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// A hash of a queue name and a message key, or `None` if the key is empty. `Join`s that wait to be
-/// relayed are indexed by this hash of the message that they will publish.
+/// A hash of a queue name and a message key, or `None` if the key is empty. While a `Join` waits to
+/// be relayed, it is indexed by this hash, computed for the message that it will publish.
 pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
     (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
@@ -337,8 +341,8 @@ pub(crate) fn reopens_fan_in(put: &Put, old: &[u8]) -> bool {
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
-/// Finds a wait for the event `id` that publishes to this queue, and has no delayed message as its
-/// timer. The wait may have been cancelled.
+/// Finds the wait for the event `id`. Returns it only if it publishes to this queue and has no
+/// delayed message as its timer. The wait may have been cancelled.
 pub(crate) fn untimed_waiter(
     rows: &impl Read,
     queue: QueueId,

@@ -110,8 +110,8 @@ fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: 
         dropped,
         ..Counts::default()
     };
-    // Set the default `max_deaths`. A program that creates its queues at every start then still
-    // finds the settings that it asks for.
+    // Set `max_deaths` to its default. Some programs create their queues at every start, which is
+    // refused unless the stored settings equal the requested ones.
     sub.settings.max_deaths = DEATHS_DEFAULT;
     sub.seat = id.sub;
     sub.paused_ms = if sub.paused { now_ms } else { 0 };

@@ -27,10 +27,10 @@ pub const ENTRY_WEIGHT: u64 = 24_576;
 /// of a publish. A command that exceeds it is refused.
 pub const COMMAND_ROWS_MAX: u64 = 16_384;
 
-/// The maximum messages in one chunk (stored batch) if each has index rows for its id, its expiry
-/// or latest-per-key retention. One Raft entry must be able to delete the chunk with all those
-/// rows. Storing this many messages also spends an entry's work budget, so ticks do the follow-up
-/// work for the rest of the batch.
+/// The maximum messages in one chunk (stored batch) if each message needs index rows, such as for
+/// its id, its expiry or latest-per-key retention. One Raft entry must be able to delete the chunk
+/// with all those rows. Storing this many messages also uses up an entry's work budget. For a
+/// longer batch, ticks therefore do the follow-up work for the remaining messages.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
 /// The maximum messages in a chunk (stored batch) that combines several publishes of one Raft
@@ -78,8 +78,8 @@ pub const PENDING_COPIES_MAX: u64 = 100_000;
 /// their targets.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// The maximum copies of routed messages in a namespace that wait for later Raft entries to store
-/// them in their queues. Beyond it, large fan-outs are refused.
+/// A large fan-out takes several Raft entries to store its message copies. While this many copies
+/// wait in a namespace, further large fan-outs are refused.
 pub const FAN_OUT_PENDING_MAX: u64 = 1_000_000;
 /// Rows that routing the messages of one transaction may touch: enough for [`FAN_OUT_MAX`] queues.
 pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
@@ -97,8 +97,9 @@ pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 /// The longest wait before retrying an outbox whose messages could not be stored in their target
 /// queue.
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
-/// If a queue has more outboxes of blocked dead letters and copies than this, their retry intervals
-/// grow in proportion. That bounds the queue's total retry rate.
+/// Blocked dead letters and other copies wait in outboxes. If a queue has more outboxes than this,
+/// the retry interval of each grows in proportion to their number. That bounds the queue's total
+/// retry rate.
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
 /// A queue's blocked dead letters are sorted into separate outboxes by the values of the headers
 /// that route them. At most this many header names are used for the sorting.
@@ -154,7 +155,8 @@ pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
 /// An outbox to another partition is full at this many bytes, or at [`PENDING_COPIES_MAX`]
 /// messages.
 pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
-/// The maximum changes to a namespace's partitioned queues that may wait to reach a partition.
+/// Changes to a namespace's partitioned queues are relayed to the other partitions. At most this
+/// many changes may wait for one partition.
 pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
 /// The maximum batches for other partitions that one Raft entry creates. Beyond it, commands that
 /// would add more are postponed.
@@ -212,26 +214,26 @@ pub const APPENDER_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 /// The maximum size of a log queue's encoded settings.
 pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 
-/// Messages without a key are not assigned to a partition if relaying to it has made no progress
-/// for this long.
+/// The round-robin placement of messages without a key skips a partition if relaying to that
+/// partition has made no progress for this long.
 pub const STALLED_OUTBOX_MS: u64 = 1000;
 /// The maximum relayed batches in one query that asks whether they have reached their final
 /// partitions.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
 /// A wait for an event uses a delayed copy of its message as a timer. If the message belongs to
-/// another partition, the copy is delayed by this much more. The timeout can then cancel the copy
-/// before it becomes due here, and relay the message instead.
+/// another partition, the copy must not be delivered here, so it is delayed by this much beyond the
+/// timeout. That leaves time to cancel the copy and relay the message instead.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
 /// How long an event's timeout is postponed if its timer, a delayed message, cannot be cancelled
 /// yet. That happens while some subscription has not scanned the message.
 pub const JOIN_RETRY_MS: u64 = 20;
-/// Before a queue gets limits, the delayed messages that serve as event timers for other partitions
-/// are removed from it. One attempt removes at most this many. A message counts once per
-/// subscription.
+/// A queue may hold delayed messages that only serve as event timers for other partitions. They are
+/// removed before the queue gets limits, or they would displace its own messages. One attempt
+/// removes at most this many, divided by the number of subscriptions.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
-/// A new subscription that starts at `latest` must not miss messages while its definition is
-/// relayed. If that takes longer than this, the partition starts the subscription at its creation
-/// time instead.
+/// A new subscription that starts at `latest` must not miss the messages that are published while
+/// its definition is relayed to a partition. If the relay takes longer than this, that partition
+/// starts the subscription at the time of its creation instead.
 pub const DEFINITION_LATE_MS: u64 = 1000;
 
 /// The highest configurable limit on the entries of a workflow run's journal.
@@ -259,6 +261,6 @@ pub const IMPORT_ROWS_MAX: usize = 1024;
 /// How often partition 0 of a newly partitioned queue checks whether the messages from before the
 /// partitioning are finished.
 pub const CUT_CHECK_MS: u64 = 250;
-/// The maximum parked messages to skip in one check of whether a queue has finished the messages
-/// from before it was partitioned.
+/// The maximum parked messages that one check (see [`CUT_CHECK_MS`]) skips while it looks for an
+/// unfinished message.
 pub const CUT_PARKED_MAX: u64 = 512;

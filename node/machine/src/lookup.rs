@@ -71,6 +71,7 @@ pub(crate) fn find_queue(
     Ok(find_partitioned(rows, namespace, name)?.map(|(id, _)| id))
 }
 
+/// The id and partition count of a queue, if it exists. The queue need not be partitioned.
 pub(crate) fn find_partitioned(
     rows: &impl Read,
     namespace: u32,

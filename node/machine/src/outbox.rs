@@ -1,5 +1,5 @@
-//! Stores the copies that cannot be published yet, in order, in one outbox per source queue and
-//! target.
+//! Stores dead letters and other message copies that cannot be published yet. They wait in order,
+//! in one outbox per source queue and target.
 //!
 //! A pending copy refers to the body of its original instead of duplicating it. A pin (reference
 //! count) keeps that body after its chunk is deleted. `ops/routing/retry_copies.rs` empties the
@@ -38,7 +38,8 @@ pub(crate) fn has_pending_copies<S: Store>(
 }
 
 /// Appends dead letters or other copies to the outbox for their source and target, to be retried
-/// later. The reason `blocked` matters only if this creates the outbox.
+/// later. `blocked` says why the copies cannot be published now. It is used only if this call
+/// creates the outbox.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     mut of: Unsent,

@@ -1,6 +1,6 @@
-//! Owners of forward rules, routes and topology. These act later on behalf of the user who set
-//! them, so the user's grants are checked again each time. Anything set up while the cluster had no
-//! users, or before version 2, has no owner.
+//! Owners of forward rules, routes and topology (exchanges and bindings). Each of these moves
+//! messages on behalf of the user who set it up, so that user's grants are checked again at every
+//! use. Anything set up while the cluster had no users, or before version 2, has no owner.
 //!
 //! A deleted user's topology passes to the user who deleted the account (the heir). The deleted
 //! user's forward rules and routes stop working.
@@ -112,8 +112,8 @@ impl Owners {
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
         let is_topic = self.has_topic_grants && row.binding.source == topics::EXCHANGE;
-        // A member of an MQTT shared subscription must not need the `publish` permission, because
-        // that would let it forge messages.
+        // For the queue of an MQTT shared subscription, `consume` is enough. If members needed the
+        // `publish` permission on that queue, they could use it to forge messages.
         let is_group =
             is_topic && (row.binding.target).starts_with(topics::MQTT_SHARED_QUEUE_PREFIX);
         let topic = Subject::Topic(&row.binding.key);
@@ -177,9 +177,9 @@ impl Owners {
     }
 }
 
-/// A user's grants. With `inherits`, a deleted user keeps its last grants, limited to those of its
-/// heir. The heir is the user who deleted the account or, if that user is deleted too, that user's
-/// heir.
+/// A user's grants. If `inherits` is set, a deleted user keeps its last grants, limited to those of
+/// its heir. The heir is the user who deleted the account or, if that user is deleted too, that
+/// user's heir.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);

@@ -1,8 +1,8 @@
 //! Rejects failing commands on the leader without a log entry.
 //!
 //! A refusal changes nothing, so it need not be ordered in the log. It only has to be valid in a
-//! state that includes every write acknowledged before the request; the caller ensures that. Only
-//! refusals that clients retry in a loop, or whose requests are large, are prechecked.
+//! state that includes every write acknowledged before the request; the caller ensures that. A
+//! request is prechecked only if it is large, or if clients retry it in a loop when it is refused.
 
 use crate::command::{Publish, PublishTo, Transact};
 use crate::error::Stop;
@@ -29,7 +29,7 @@ pub fn is_limited(
         Err(Stop::Refused(_)) => return Ok(None),
         Err(Stop::Store(error)) => return Err(error),
     };
-    let (row, subs) = load_queue(store, id)?;
+    let (row, subs) = load_queue_and_subs(store, id)?;
     let quota = quotas::read_usage(store, id.namespace)?.quotas().bytes;
     let has_limit = row.settings.max_length != 0 || row.settings.max_bytes != 0 || quota != 0;
     Ok(Some(
@@ -86,7 +86,8 @@ pub(crate) fn check_transact(store: &impl Read, command: &Transact) -> Result<()
     let row = current_session(store, command.producer, command.epoch)?;
     let is_known =
         row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
-    // Partitions other than 0 relay the messages for queues that they lack.
+    // Skip the checks for a retry of a committed transaction. Also skip them in partitions other
+    // than 0, where an unknown queue is no error: its messages are relayed.
     if is_known
         || matches!(
             quorate_terms::partitions::split(&command.namespace),
@@ -122,8 +123,8 @@ fn may_be_relayed(partitions: u32) -> bool {
     partitions > 0
 }
 
-/// Refuses messages that exceed a quota or limit. Skips batches with ids, because duplicates need
-/// no capacity.
+/// Refuses messages that exceed a quota or limit. Skips batches with message ids, because their
+/// messages may be duplicates, which need no capacity.
 fn check_capacity(
     store: &impl Read,
     id: QueueId,
@@ -135,7 +136,7 @@ fn check_capacity(
     }
     let more = lengths.iter().copied().map(u64::from).sum();
     quotas::check_bytes(&quotas::read_usage(store, id.namespace)?, more)?;
-    let (queue, subs) = load_queue(store, id)?;
+    let (queue, subs) = load_queue_and_subs(store, id)?;
     if !lengths.is_empty() {
         outbox::check_backpressure(&queue)?;
     }
@@ -145,7 +146,10 @@ fn check_capacity(
     }
 }
 
-fn load_queue(store: &impl Read, id: QueueId) -> Result<(Queue, Vec<(SubId, Sub)>), StoreError> {
+fn load_queue_and_subs(
+    store: &impl Read,
+    id: QueueId,
+) -> Result<(Queue, Vec<(SubId, Sub)>), StoreError> {
     let missing = |what: &str| StoreError(format!("{what} of {id:?} has no record"));
     let queue: Queue = row::get(store, &key::queue(id))?.ok_or_else(|| missing("the queue"))?;
     let mut subs = Vec::with_capacity(queue.subs.len());

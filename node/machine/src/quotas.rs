@@ -82,9 +82,10 @@ pub(crate) fn draining_allowance<S: Store>(
             .iter()
             .any(|one| one.queue.is_empty() || one.queue == EXCHANGES)
     };
-    // A fan-in or event can add a message without a quota check, and the next transaction may turn
-    // those bytes into KV keys. Stop that cycle once the data other than messages fills the quota
-    // by itself.
+    // A fan-in or event can add a message without a quota check. The next transaction can
+    // acknowledge that message and store its bytes in the KV, so repeating this would keep growing
+    // the namespace. Once the data other than messages fills the quota by itself, a transaction
+    // with fan-ins or events therefore gets no allowance.
     let lasting = stored
         .saturating_sub(counts.bytes)
         .saturating_sub(counts.pinned_bytes)
@@ -108,8 +109,8 @@ pub(crate) fn draining_allowance<S: Store>(
 }
 
 /// Whether this partition enforces the quotas on the number of queues and subscriptions. Since
-/// version 7, only partition 0 does. In any other partition, a refusal would block every later
-/// relayed change of settings.
+/// version 7, only partition 0 does. The other partitions receive changes to queues in order, so
+/// refusing one change would block all later ones.
 pub(crate) fn definition_quotas_apply(version: u32, namespace: &str) -> bool {
     let partition = quorate_terms::partitions::split(namespace).1;
     version < crate::versions::JOINS || partition.unwrap_or(0) == 0

@@ -134,8 +134,8 @@ pub enum Refusal {
          permission; restore the permission, or remove the binding or route"
     )]
     Stopped(String),
-    /// The request could overtake an earlier change to the same fan-in or event, which an outage is
-    /// delaying.
+    /// An outage may be delaying an earlier change to the same fan-in or event, and the request
+    /// could overtake that change.
     #[error(
         "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
     )]
@@ -313,8 +313,8 @@ pub enum Refusal {
     /// The namespace has fewer partitions than were requested for a queue.
     #[error("the namespace has fewer than {0} partitions")]
     TooFewPartitions(u32),
-    /// A transaction uses partition-local KV keys together with a lease, but the lease's queue has
-    /// a different partition count from the one that those keys are spread over.
+    /// A transaction uses partition-local KV keys together with a lease, but the keys and the
+    /// lease's queue are spread over different numbers of partitions.
     #[error(
         "the namespace's local KV keys are spread over {keys} partitions, but queue {queue:?} has {partitions}, \
          so a key would have two values"

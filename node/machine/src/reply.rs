@@ -196,8 +196,9 @@ pub struct Transacted {
     /// The messages that a queue rejected, by their index among all messages of the transaction.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: Vec<u32>,
-    /// If nonzero, the id of an unfinished fan-out: later Raft entries store the messages in the
-    /// queues that `published` lacks. See [`crate::read::is_fanning_out`].
+    /// If nonzero, the id of an unfinished fan-out. Some target queues are then missing from
+    /// `published`, and get their messages in later Raft entries. See
+    /// [`crate::read::is_fanning_out`].
     #[prost(uint64, tag = "6")]
     pub fan_out: u64,
     /// The relay numbers of the messages for other partitions: see [`crate::read::in_transit`].

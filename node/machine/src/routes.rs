@@ -57,7 +57,7 @@ pub(crate) fn owner_of(rows: &impl Read, id: QueueId) -> Result<Option<Owner>, S
     };
     let row: Option<Routed> = row::get(
         rows,
-        &key::route(id.namespace, hash(first_token(&route)), id.queue),
+        &key::route(id.namespace, hash_token(first_token(&route)), id.queue),
     )?;
     Ok(row.and_then(|row| row.owner))
 }
@@ -77,7 +77,7 @@ pub(crate) fn set<S: Store>(
     let before = group_by_first_token(&old);
     let after = group_by_first_token(routes);
     for token in after.keys().filter(|token| !before.contains_key(*token)) {
-        check_token_capacity(tx, id.namespace, *token)?;
+        check_queues_per_token(tx, id.namespace, *token)?;
     }
     remove(tx, id)?;
     for (token, patterns) in after {
@@ -119,8 +119,8 @@ pub(crate) struct Matched {
 }
 
 impl Matched {
-    /// Returns the matching queues. A route whose owner lacks permission is an error if `refuses`
-    /// is set, and is otherwise skipped.
+    /// Returns the matching queues. If the owner of a matching route lacks permission, the call
+    /// fails when `refuses` is set. Otherwise that route is skipped.
     pub(crate) fn unless_stopped(
         self,
         refuses: bool,
@@ -140,7 +140,7 @@ pub(crate) fn find(
 ) -> Result<Matched, StoreError> {
     let mut found = Matched::default();
     for token in [first_token(subject), "*", ">"] {
-        let all = key::routes_of_token(namespace, hash(token));
+        let all = key::routes_of_token(namespace, hash_token(token));
         let mut from = all.clone();
         while let Some((key, value)) = rows.first(&from, &all.end())? {
             let Routed {
@@ -175,9 +175,13 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Refuses a route if too many queues already have routes that begin with the same subject token,
-/// since routing scans them all.
-fn check_token_capacity<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
+/// Refuses a route if too many queues already have routes that begin with the same subject token.
+/// Routing a message scans all those queues' routes.
+fn check_queues_per_token<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: u32,
+    token: u64,
+) -> Result<(), Stop> {
     let all = key::routes_of_token(namespace, token);
     let mut from = all.clone();
     let mut queues = 0;
@@ -201,7 +205,7 @@ fn group_by_first_token(routes: &[String]) -> BTreeMap<u64, Vec<String>> {
     let mut found: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for route in routes {
         found
-            .entry(hash(first_token(route)))
+            .entry(hash_token(first_token(route)))
             .or_default()
             .push(route.clone());
     }
@@ -214,6 +218,6 @@ fn first_token(text: &str) -> &str {
 
 /// Hashes a route's first token. A collision only costs an extra comparison, because the full
 /// patterns are matched.
-fn hash(token: &str) -> u64 {
+fn hash_token(token: &str) -> u64 {
     XxHash3_64::oneshot(token.as_bytes())
 }

@@ -1,5 +1,6 @@
 //! Refuses messages that the leader has not validated against their queue's current schema rule.
-//! This closes the gap between the leader's lookup of the rule and the command's place in the log.
+//! The check is needed because the rule may change after the leader has looked it up, and before
+//! the command is applied.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -57,8 +58,8 @@ pub(crate) fn check_batch<S: Store>(
     }
 }
 
-/// Checks that the leader validated a transaction's messages against the current schema of each
-/// queue that its batches, fan-ins and events name.
+/// For each queue named by a transaction's batches, fan-ins and events, checks that the leader
+/// validated the messages against the queue's current schema.
 pub(crate) fn check_named_queue_schemas<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -95,8 +96,8 @@ pub(crate) fn check_routed_schema<S: Store>(
     if !has_rules(tx, id.namespace)? {
         return Ok(());
     }
-    // Read the queue's row without caching it: a fan-out does not load the queues that it leaves to
-    // later Raft entries.
+    // Read the queue's row without caching it. A large fan-out leaves some of its queues to later
+    // Raft entries, and does not load those queues into this entry's cache.
     let rule = match tx.loaded_queue(id) {
         Some(row) => row.settings.rule(),
         None => row::get::<Queue>(tx.rows.uncharged_store(), &key::queue(id))?

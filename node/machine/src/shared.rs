@@ -45,6 +45,7 @@ pub(crate) fn create<S: Store>(
     Ok(ids.last_shared)
 }
 
+/// Removes one reference to a row that [`create`] made.
 pub(crate) fn release<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

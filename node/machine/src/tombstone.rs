@@ -4,8 +4,8 @@
 //! Transactions, reader cursors and fencing tokens in external databases identify a message or a
 //! lease by queue name. Positions and tokens are therefore never reused under a name, so a late
 //! reference is stale and cannot hit another message. Beyond [`TOMBSTONES_MAX`], the oldest
-//! tombstone is merged into a per-namespace lower bound above which every name without a tombstone
-//! starts. That may skip numbers, but never repeats one.
+//! tombstone is merged into the namespace's *floor*: the position and token at which a queue starts
+//! if its name has no tombstone. That may skip numbers, but never repeats one.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

@@ -77,8 +77,8 @@ impl Sent {
 }
 
 /// Whether this partition is only passing on the current messages. If so, even the messages that
-/// belong here go through an outbox. That way, this partition being full does not hold up the
-/// messages for other partitions.
+/// belong here go through an outbox. Then, if this partition is full, the messages for other
+/// partitions are not held up.
 pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
     tx.placing == Placing::Passing && tx.version >= JOINS
 }
@@ -141,8 +141,8 @@ pub(crate) fn check_capacity<S: Store>(
 }
 
 /// Appends a batch to an outbox for another partition, and gives the batch relay numbers. Returns
-/// the id of the row that holds the batch's messages. That row is created unless `stored` already
-/// names one.
+/// the id of the row that holds the batch's messages. That row is created unless `stored.shared`
+/// already holds the id of one.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -201,6 +201,7 @@ pub(crate) fn push<S: Store>(
     Ok(stored.shared)
 }
 
+/// Deletes relayed batches from their outboxes. See [`TrimRelayed`].
 pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done {
     for number in &command.numbers {
         let Some(stored) = row::get::<StoredParcel>(&tx.rows, &key::parcel(*number))? else {

@@ -116,7 +116,7 @@ impl<'a, S: Store> Tx<'a, S> {
     ) -> Result<Self, StoreError> {
         let mut rows = Digested::open(store)?;
         let old = rows.get(&key::now())?;
-        rows.charge_rows(1); // the format counts this read twice
+        rows.charge_rows(1); // the format's work accounting charges this read twice
         let before_ms = old.as_deref().map_or(Ok(0), row::to_u64)?;
         let role = Role::from_last_garbage_row(rows.last_garbage()?)?;
         let now_ms = if planted(Bug::TimeGoesBack) {
@@ -348,8 +348,8 @@ impl<'a, S: Store> Tx<'a, S> {
         self.queues.loaded(id)
     }
 
-    /// The subscriptions that this Raft entry has read, in queues whose length limits count only
-    /// ready messages.
+    /// Lists the subscriptions whose queues have length limits that count only ready messages.
+    /// Includes only the subscriptions that this Raft entry has read.
     pub(crate) fn ready_limited_subs(&self) -> Vec<SubId> {
         let is_limited = |id: &SubId| {
             self.loaded_queue(id.queue)
@@ -367,8 +367,9 @@ impl<'a, S: Store> Tx<'a, S> {
         (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
 
-    /// The lowest position, lease token or KV version that may be issued. History that was lost in
-    /// a data loss may have used lower ones. See [`BeginEpoch`](crate::command::BeginEpoch).
+    /// The lowest position, lease token or KV version that may be issued. After a data loss, the
+    /// lost log entries may already have issued lower ones. See
+    /// [`BeginEpoch`](crate::command::BeginEpoch).
     pub(crate) fn numbers_from(&mut self) -> Result<u64, StoreError> {
         if let Some(known) = self.numbers_from {
             return Ok(known);
@@ -431,8 +432,8 @@ impl<'a, S: Store> Tx<'a, S> {
         self.last_caller = None;
     }
 
-    /// The subscription of this queue that was last found to still need a stored batch. It may have
-    /// been deleted since.
+    /// The subscription of this queue that was last found to still need a stored batch. The
+    /// subscription may have been deleted since.
     pub(crate) fn last_needed_by(&self, queue: QueueId) -> Option<SubId> {
         self.last_needed_by.filter(|sub| sub.queue == queue)
     }
@@ -492,8 +493,8 @@ impl<'a, S: Store> Tx<'a, S> {
         self.lane_store.forget(sub);
     }
 
-    /// A subscription's current internal id, which changes with each seek or purge, given its
-    /// permanent id (`seat`).
+    /// Maps a subscription's permanent id (`seat`) to its current internal id, which changes with
+    /// each seek or purge.
     pub(crate) fn sub_by_seat(&mut self, seat: SubId) -> Result<Option<SubId>, StoreError> {
         let Some(queue) = self.find_queue(seat.queue)? else {
             return Ok(None);

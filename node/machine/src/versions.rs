@@ -200,7 +200,7 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
     // Cloning `Bytes` shares the buffer, so the decoded message bodies are slices of the Raft
     // entry.
     let mut batch = Batch {
-        commands: Vec::with_capacity(count_fields(entry)),
+        commands: Vec::with_capacity(estimate_command_count(entry)),
         ..Batch::default()
     };
     batch
@@ -247,7 +247,7 @@ pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Un
 
 /// Estimates the number of commands in an entry, to preallocate the list of commands. Growing that
 /// list is expensive, because each command is large.
-fn count_fields(mut entry: &[u8]) -> usize {
+fn estimate_command_count(mut entry: &[u8]) -> usize {
     let skip = || {
         let (tag, wire_type) = decode_key(&mut entry).ok()?;
         skip_field(wire_type, tag, &mut entry, DecodeContext::default()).ok()

@@ -2,8 +2,8 @@
 //! the state. The leader limits each log entry by weight as well as by bytes, so that applying it
 //! takes a bounded time.
 //!
-//! A weight counts rows, as [`crate::limits::ENTRY_ROWS`] does. Work that a full entry defers to
-//! the next one (scans, leases, due timers) has no weight.
+//! A weight counts rows, as [`crate::limits::ENTRY_ROWS`] does. Scans, leases and due timers have
+//! no weight, because an entry that has spent its work budget defers them to the next one.
 
 use crate::command::{Cargo, Outcome, Relay, SettleRange, Transact};
 use crate::limits::ENTRY_ROWS;

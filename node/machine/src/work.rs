@@ -40,15 +40,15 @@ pub enum Kind {
     /// it.
     Unpark,
     /// An ended consumer's leases were released. `Step::first` is the consumer's id, and
-    /// `Step::end` the position reached. A tick does this before any timer.
+    /// `Step::end` the position reached. A tick does this before it runs any timer.
     Released,
-    /// A consumer of a deleted subscription was ended, by the deletion itself or by a tick before
-    /// any timer. `Step::first` is the consumer's id.
+    /// A consumer of a deleted subscription was ended, by the deletion itself or by a later tick
+    /// before it runs any timer. `Step::first` is the consumer's id.
     Ended,
     /// A consumer lost the leases that it held before a seek or purge. `Step::first` is the
     /// consumer's id, and `Step::end` the position reached. Once no such lease is left, the
-    /// consumer moves to the subscription's new id. The seek or purge itself does this, or a tick
-    /// before any timer.
+    /// consumer moves to the subscription's new id. This work is done by the seek or purge itself,
+    /// or by a later tick before it runs any timer.
     Followed,
     /// Leases expire.
     Lease,
@@ -78,8 +78,8 @@ pub enum Kind {
     Refill,
     /// Compaction of a log queue continues, or one of its Kafka producers is checked for expiry.
     Log,
-    /// A fan-in or a wait for an event times out. A wait needs this only if no delayed message in
-    /// its target partition serves as the timer. The work that is recorded next belongs to
+    /// A fan-in or a wait for an event times out. A wait needs no such work if a delayed message in
+    /// its target partition serves as its timer. The work that is recorded next belongs to
     /// publishing the timeout message.
     Join,
     /// A finished workflow run expires. `Step::first` is the position of its message.
@@ -115,16 +115,17 @@ pub enum Kind {
     /// visited. Otherwise a publish caused the drop, and `Step::first` is as in [`Kind::Dropped`].
     Trimmed,
     /// A subscription leased `Step::end` messages to its consumers. `Step::first` is 1 if more
-    /// messages remain to be leased. This step follows a Raft entry's commands, and is recorded
-    /// only if this or an earlier entry ran out of budget for the subscription. In that case, a
-    /// missing step means that nothing was leased.
+    /// messages remain to be leased. This step follows a Raft entry's commands. It is recorded only
+    /// if this or an earlier entry ran out of budget while leasing for the subscription. If an
+    /// earlier entry did, and this entry has no such step, nothing was leased.
     Assigned,
     /// A publish left the messages from `Step::first` to `Step::end` for the subscription to scan
     /// into its backlog later.
     Unseen,
-    /// Dead letters and other copies were forwarded, after a Raft entry's commands. The oldest
-    /// `Step::end` were attempted, and the next `Step::first` were moved to their outbox without an
-    /// attempt. The work that is recorded next belongs to their publishes.
+    /// Dead letters and other copies were forwarded, after a Raft entry's commands. `Step::end`
+    /// counts the oldest copies, whose publish was attempted. `Step::first` counts the copies after
+    /// them, which were moved to their outbox without an attempt. The work that is recorded next
+    /// belongs to their publishes.
     Forwarded,
     /// Blocked copies were retried, before [`Kind::Forwarded`]. `Step::first` is the id of their
     /// outbox, and `Step::end` their count. The work that is recorded next belongs to their

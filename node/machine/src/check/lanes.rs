@@ -79,6 +79,7 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
     })
 }
 
+/// Whether a message waits in its key's lane: it is neither leased nor offered for delivery.
 fn is_queued(lane: &Lane, position: u64, state: &State) -> bool {
     !matches!(state, State::Leased { .. }) && lane.offered != position
 }

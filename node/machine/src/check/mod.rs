@@ -111,6 +111,7 @@ fn check_indexes(store: &impl Read, view: &View) -> Result<(), String> {
     }
 }
 
+/// Whether an unexpected index row is a harmless leftover that a sweep or tick will remove.
 fn awaits_deletion(
     store: &impl Read,
     view: &View,

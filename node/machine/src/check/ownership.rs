@@ -20,15 +20,14 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
     if Role::read(store).map_err(failed)?.is_importing() {
         return Ok(());
     }
-    let rows = owned_rows(&served_rows(store)?)?;
+    let rows = rows_with_owners(&served_rows(store)?)?;
     let owners = rows.iter().map(|(owner, ..)| *owner);
     let namespaces = BTreeSet::from_iter(owners.filter(|it| matches!(it, RowOwner::Namespace(_))));
     let nth = turn.checked_rem(namespaces.len() as u64).unwrap_or(0);
     let Some(chosen) = namespaces.iter().nth(nth as usize) else {
         return Ok(());
     };
-    // With only one namespace, the state "with only" that namespace is the whole state, so skip
-    // that check.
+    // If there is only one namespace, its part is the whole state, so skip the "with only" check.
     for (is_chosen, what) in [(false, "without"), (true, "with only")] {
         if is_chosen && namespaces.len() == 1 {
             break;
@@ -50,7 +49,7 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
 /// Copies the state, without the rows of namespaces that a split has moved to another shard.
 pub fn served_rows(store: &impl Read) -> Result<MemoryStore, String> {
     let departed = Role::read(store).map_err(failed)?.departed_ids();
-    let rows = owned_rows(store)?.into_iter();
+    let rows = rows_with_owners(store)?.into_iter();
     let served =
         rows.filter(|(owner, row, _)| !owner.is_among(&departed) && **row != *key::departure());
     Ok(served
@@ -65,9 +64,9 @@ pub fn check_import(source: &impl Read, target: &impl Read, split: &Split) -> Re
     for name in split.names() {
         ids.insert(lookup::namespace(source, name).map_err(|_| format!("{name} is missing"))?);
     }
-    let mut expected = owned_rows(source)?;
+    let mut expected = rows_with_owners(source)?;
     expected.retain(|(owner, ..)| owner.is_among(&ids));
-    let mut found = owned_rows(target)?;
+    let mut found = rows_with_owners(target)?;
     found.retain(|(owner, ..)| matches!(owner, RowOwner::Namespace(_)));
     let differs = |at: &usize| expected.get(*at) != found.get(*at);
     if let Some(at) = (0..expected.len().max(found.len())).find(differs) {
@@ -97,7 +96,7 @@ fn time_and_id_counters(store: &impl Read) -> Result<[u64; 6], String> {
     ])
 }
 
-fn owned_rows(store: &impl Read) -> Result<Vec<(RowOwner, Bytes, Bytes)>, String> {
+fn rows_with_owners(store: &impl Read) -> Result<Vec<(RowOwner, Bytes, Bytes)>, String> {
     let mut rows = Vec::new();
     let mut from = key::all(Table::Meta).to_vec();
     while let Some((key, value)) = store.first(&from, &[u8::MAX]).map_err(failed)? {

@@ -83,8 +83,8 @@ fn check_retention_start(
         ensure(passed || swept || !is_outside, || {
             what("is outside the retention limits")
         })?;
-        // Retention has already expired the chunks before `kept_from`. Their age may be the only
-        // reason, so this check needs the current time.
+        // Retention has already expired the chunks before `kept_from`. A chunk may have exceeded
+        // only the age limit, so this check needs the current time.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         ensure(
             !passed || is_outside_limits(queue, chunk, None, now_ms),

@@ -12,8 +12,8 @@ use crate::tables::{Key, QueueId, SubId, Table, key};
 
 type Rows = Vec<(Bytes, Bytes)>;
 
-/// The decoded queue and subscription rows, plus the index rows that the invariant checks so far
-/// expect to exist.
+/// The decoded queue and subscription rows, plus the index rows that must exist according to the
+/// checks that have already run.
 pub(super) struct View {
     pub(super) queues: BTreeMap<QueueId, Queue>,
     pub(super) subs: BTreeMap<SubId, Sub>,

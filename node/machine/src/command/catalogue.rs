@@ -32,8 +32,8 @@ pub struct Layout {
     /// replaced.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// The number from which shard 0 issues positions, lease tokens and ids after its last recovery
-    /// or restore. It is above any number that the lost history issued. Since version 7.
+    /// The lowest position, lease token or id that shard 0 may issue since its last recovery or
+    /// restore. It is above any number that the lost log entries issued. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
     /// The number of Raft voters that automatic replica placement maintains in shard 0. 0 means
@@ -115,8 +115,8 @@ pub struct ShardEntry {
     /// Whether the shard once lost all its replicas and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
-    /// The number from which the shard issues positions, lease tokens and ids after its last
-    /// recovery. A replica that stores a lower number has missed that recovery. Since version 7.
+    /// The lowest position, lease token or id that the shard may issue since its last recovery. A
+    /// replica that stores a lower number has missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
     /// For a shard that a split has created: how many `Import` commands a replica must have applied

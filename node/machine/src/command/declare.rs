@@ -66,7 +66,7 @@ macro_rules! operations {
             /// # Errors
             /// [`Refusal::Invalid`], which names the field and its valid values.
             pub fn validate(&self) -> Result<(), Refusal> {
-                self.check_names_no_partition()?;
+                self.check_definition_has_no_partition()?;
                 match self { $(Self::$name($c) => $validate,)* }
             }
 

@@ -19,8 +19,8 @@ pub struct Join {
     /// For a fan-in: the number of children.
     #[prost(uint32, tag = "4")]
     pub of: u32,
-    /// The timeout of a fan-in or of a wait for an event, counted from when this `Join` is applied
-    /// in the partition that stores their state.
+    /// The timeout of a fan-in or of a wait for an event. It starts when this `Join` is applied in
+    /// the partition that stores the state of the fan-in or event.
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
     /// The queue that `message` is published to. Empty for a signal.

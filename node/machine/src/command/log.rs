@@ -40,7 +40,8 @@ pub struct Compaction {
     /// Compaction deletes the earlier messages of a key once a newer one is this old.
     #[prost(uint64, tag = "1")]
     pub lag_ms: u64,
-    /// A tombstone is deleted this long after it has replaced the earlier messages of its key.
+    /// A tombstone (a message with a null value) is deleted this long after it has replaced the
+    /// earlier messages of its key.
     #[prost(uint64, tag = "2")]
     pub tombstone_ms: u64,
 }
@@ -58,8 +59,8 @@ pub struct LogConfig {
 
 impl LogSettings {
     /// The maximum age and size of Kafka's active segment, the newest part of a log, which
-    /// compaction skips. Topics from before version 7 store both limits only in `configs`, so they
-    /// are read from there.
+    /// compaction skips. Both limits are read from `configs`, because topics from before version 7
+    /// store them only there.
     pub(crate) fn segment_limits(&self) -> (u64, u64) {
         if self.configs.is_empty() {
             return (0, 0);

@@ -62,9 +62,9 @@ pub struct Relay {
     /// need not remember them for deduplication. Only for `Cargo::Unplaced`. Since version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
-    /// If set, these workflow messages (child runs, signals, cancels and resumes) are delivered out
-    /// of order. They overtake earlier relayed batches that are blocked because the workflow's
-    /// queue refuses them. Since version 7.
+    /// If set, the batches hold workflow messages (child runs, signals, cancels and resumes) and
+    /// are delivered out of order. They overtake earlier relayed batches that the workflow's queue
+    /// currently refuses. Since version 7.
     #[prost(bool, tag = "7")]
     pub overtakes: bool,
     /// Confirms that the source partition has deleted the batches that were delivered out of order.
@@ -181,8 +181,8 @@ pub struct ExchangeRoute {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// The indexes of the queue's messages, in ascending order, among all messages that the
-    /// transaction publishes through exchanges.
+    /// The messages that reach this queue, in ascending order. Each is given by its index among all
+    /// messages that the transaction publishes through exchanges.
     #[prost(uint32, repeated, tag = "2")]
     pub numbers: Vec<u32>,
     /// The queue's id in partition 0. A later queue with the same name gets none of these messages.
@@ -231,8 +231,8 @@ pub struct Definition {
     /// same name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// For recovery after a data loss: the relay number of the sending partition's last definition
-    /// of this queue from before the loss.
+    /// For recovery after a data loss: the relay number of the last definition of this queue that
+    /// the sending partition has from before the loss.
     #[prost(uint64, tag = "7")]
     pub known: u64,
     /// For recovery after a data loss: partition 0 has lost the queue's definitions whose relay
@@ -247,8 +247,9 @@ pub struct Definition {
     /// nothing has changed.
     #[prost(message, optional, boxed, tag = "10")]
     pub before: Option<Box<Definition>>,
-    /// Set when a partition replies to an outdated definition from partition 0, which has lost
-    /// data, with its own newer one. The value is the relay number of the outdated definition.
+    /// After a data loss, partition 0 may send an outdated definition. The receiving partition then
+    /// replies with its own newer definition, and sets this field to the relay number of the
+    /// outdated one.
     #[prost(uint64, tag = "11")]
     pub answers: u64,
     /// The log settings, if the queue is a log queue.
@@ -344,7 +345,7 @@ impl Op {
         })
     }
 
-    pub(super) fn check_names_no_partition(&self) -> Result<(), Refusal> {
+    pub(super) fn check_definition_has_no_partition(&self) -> Result<(), Refusal> {
         if self
             .defines()
             .is_some_and(|(namespace, _)| partitions::split(namespace).1.is_some())

@@ -29,8 +29,8 @@ pub struct QueueSettings {
     /// queue keeps its current compression. Since version 6.
     #[prost(enumeration = "Compression", tag = "8")]
     pub compression: i32,
-    /// Whether each message starts a workflow run. Fixed when the queue is created. An update that
-    /// omits this or a following setting leaves it unchanged. Since version 7.
+    /// Whether each message starts a workflow run. Fixed when the queue is created. If an update
+    /// omits this or any later field, that setting stays unchanged. Since version 7.
     #[prost(bool, optional, tag = "9")]
     pub workflow: Option<bool>,
     /// How long a finished workflow run is kept, in milliseconds.

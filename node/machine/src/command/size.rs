@@ -54,9 +54,10 @@ impl Measured {
         self.weight
     }
 
-    /// Compresses the batches that the command publishes. `setting` is called with each batch's
-    /// namespace and queue, lengths and bytes, and returns the compression to use. The result may
-    /// be written only in entries of [version 6](crate::versions::OUTBOXES) or later.
+    /// Compresses the batches that the command publishes. For each batch, `setting` gets the
+    /// namespace and queue name, the message lengths and the message bytes, and returns the
+    /// compression to use. A compressed command may be written only in entries of [version
+    /// 6](crate::versions::OUTBOXES) or later.
     pub fn compress(
         &mut self,
         policy: Policy,

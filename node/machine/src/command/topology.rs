@@ -1,4 +1,4 @@
-//! Commands for exchanges, bindings and queues with options. Since version 5.
+//! Commands for exchanges, bindings and queue options. Since version 5.
 
 use super::CreateQueue;
 

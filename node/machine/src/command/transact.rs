@@ -81,8 +81,8 @@ pub struct Transact {
     /// runs. Since version 7.
     #[prost(message, repeated, tag = "20")]
     pub addresses: Vec<super::Address>,
-    /// The indexes of the leases in `settle` whose report is the text of a failure. If such a
-    /// message is a workflow's step, the step fails. Since version 7.
+    /// Marks leases, by their index in `settle`, whose value in `reports` is the text of a failure.
+    /// If the leased message is a workflow step, the step fails. Since version 7.
     #[prost(uint32, repeated, tag = "21")]
     pub failures: Vec<u32>,
     /// For each queue, the schema against which the leader validated the messages. Sorted by queue.
@@ -138,8 +138,8 @@ pub struct Cancel {
 }
 
 /// A parked message that a transaction removes from a subscription, where it then counts as done.
-/// Messages that it blocked become deliverable again, and so do messages that were parked because
-/// they share its key.
+/// Messages that the parked message blocked become deliverable again, and so do messages that were
+/// parked because they share its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
     /// The queue's name.

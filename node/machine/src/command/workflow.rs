@@ -261,8 +261,8 @@ pub struct Address {
     /// [`Entry::ignores_arguments`].
     #[prost(bool, tag = "7")]
     pub ignores_arguments: bool,
-    /// The workflow run that sends the message: the one that the transaction's [`Record`] belongs
-    /// to. The state machine sets it.
+    /// The workflow run that sends the message. The state machine sets this to the run of the
+    /// transaction's [`Record`].
     #[prost(message, optional, tag = "8")]
     pub caller: Option<RunRef>,
     /// For a resume: the run publishes its unfinished steps again ([`Entry::republishes`]). For a
@@ -337,7 +337,8 @@ pub struct StepOutcome {
     /// The partition that stored the workflow step's message.
     #[prost(uint32, tag = "3")]
     pub source: u32,
-    /// The internal id of the partition `source`, which is stored as a namespace of its own.
+    /// The internal namespace id of the partition `source`. Each partition is stored as a namespace
+    /// of its own.
     #[prost(uint32, tag = "4")]
     pub namespace: u32,
 }

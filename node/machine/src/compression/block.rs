@@ -173,6 +173,7 @@ impl Writer {
         Some(())
     }
 
+    /// Appends a message's uncompressed metadata to `heads`. Returns `None` if it is malformed.
     fn add_head(&mut self, mut message: &[u8]) -> Option<()> {
         self.fields.clear();
         let mut body_bytes = 0;

@@ -18,8 +18,9 @@ use crate::tables::key;
 use crate::tables::row::{Class, Unsent};
 use crate::tx::Tx;
 
-/// Computes a dead letter's routing class (a hash of its routing keys and headers) for each prefix
-/// of the header list `names`, coarsest first.
+/// Computes a dead letter's routing class (a hash of its routing keys and headers) once for each
+/// prefix of the header list `names`. The first class uses no header, and each later one uses one
+/// more.
 fn routing_classes_of(message: &Message, names: &[String]) -> Vec<Class> {
     let keys = message.routing_keys();
     let mut hash = 0;
@@ -53,7 +54,8 @@ pub(crate) fn class_by_routing_keys(message: &Message) -> Class {
 }
 
 /// Finds an outbox in which this dead letter must wait behind earlier ones, and returns that
-/// outbox's routing class. Only classes more specific than `of.class` are considered.
+/// outbox's routing class. Only classes more specific than the dead letter's current class,
+/// `of.class`, are considered.
 pub(crate) fn find_waiting_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

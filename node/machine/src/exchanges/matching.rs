@@ -11,7 +11,7 @@ use crate::message::Message;
 /// The maximum number of a pattern's leading words that go into its lookup key.
 const PREFIX_WORDS: usize = 4;
 
-/// The key under which a binding is stored for routing: its whole routing key, or a topic pattern's
+/// The key under which a binding is stored for routing: its whole binding key, or a topic pattern's
 /// leading words before the first wildcard. Empty for fanout and headers exchanges.
 pub(crate) fn lookup_key(kind: ExchangeKind, key: &str) -> &str {
     match kind {

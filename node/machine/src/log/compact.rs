@@ -2,11 +2,11 @@
 //!
 //! One cursor indexes messages by key, and marks the previous message of each key as removed. A
 //! second cursor follows it and marks tombstones as removed. Once half of a chunk is marked, the
-//! chunk is replaced by its remaining stretches, which keep their positions. Compaction waits for
-//! open transactions, and for every subscription's cursor. An unfinished message is only marked:
-//! its subscription still delivers it, and its chunk stays. While an older chunk is still stored,
-//! retention deletes a newer one only after it is indexed; otherwise a replaced message could
-//! outlive its replacement.
+//! chunk is replaced by one chunk for each range of unmarked messages, which keep their positions.
+//! Compaction waits for open transactions, and for every subscription's cursor. A message that a
+//! subscription has not finished can be marked but not deleted: the subscription still delivers it,
+//! and its chunk stays. While an older chunk is still stored, retention deletes a newer chunk only
+//! after the newer one is indexed. Otherwise a replaced message could outlive its replacement.
 
 use std::collections::BTreeMap;
 
@@ -239,8 +239,8 @@ pub(crate) fn after_unpin<S: Store>(
 }
 
 /// By how many bytes a dead letter or other copy from this queue may exceed the byte quota.
-/// Compaction cannot free a chunk while a copy from it is waiting. A full quota must therefore
-/// block neither that copy nor the copies behind it.
+/// Compaction cannot free a chunk while a copy from it is waiting. If a full quota blocked that
+/// copy or the copies behind it, compaction could not free the space that they need.
 pub(crate) fn copy_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -267,6 +267,8 @@ pub(crate) fn copy_allowance<S: Store>(
     Ok(COPIES_RESERVE_BYTES + size.map_or(0, |size| size.replaced_bytes).max(own))
 }
 
+/// Whether compaction has removed enough of a chunk to rewrite it: at least half of its messages
+/// or, since version 7, more than half of its bytes.
 fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
     2 * info.removed_count() >= chunk.count()
         || version >= JOINS
@@ -379,7 +381,7 @@ pub(crate) fn key_hashes(
     Ok(found)
 }
 
-/// Marks messages of a chunk as deleted by compaction. Their bytes are freed later.
+/// Marks the messages at these positions as deleted by compaction. Their bytes are freed later.
 fn mark_removed<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -43,7 +43,7 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
 }
 
 /// Schedules ticks to start measuring every log's size with [`configure`]. This cannot wait for a
-/// log's next append, because a full quota refuses appends.
+/// log's next append, which might never happen: a full quota refuses appends.
 pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let logs = key::all(Table::Log);
     if tx.rows.first(&logs, &logs.end())?.is_some() {
@@ -52,8 +52,8 @@ pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), Store
     Ok(())
 }
 
-/// Starts measuring the size of each log queue from the key `at` on, within the work budget.
-/// Returns true if none is left.
+/// Starts measuring the size of each log queue, beginning at the queue key `at`. Stops once the
+/// Raft entry has touched `until` rows. Returns true if no queue is left.
 pub(crate) fn start_measuring_logs<S: Store>(
     tx: &mut Tx<'_, S>,
     at: &mut Option<Key>,
@@ -149,8 +149,8 @@ pub(crate) fn chunk_info_if_measured<S: Store>(
 }
 
 /// The size that a log would have without its oldest chunk, as retention counts it. Chunks that are
-/// not compacted yet are left out. Counting them would make retention delete keys that fit once
-/// compaction is done.
+/// not compacted yet are left out. Counting them would make retention delete keys, although the log
+/// would fit its size limit after compaction.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
@@ -165,8 +165,8 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
             .saturating_sub(oldest.bytes_up_to(oldest.end()))
 }
 
-/// How old the first chunk that compaction has not indexed must be before it is compacted. Returns
-/// 0 if a full segment of unindexed data follows the chunk.
+/// The age at which `chunk`, the log's first unindexed chunk, may be compacted. Returns 0 if a full
+/// segment of unindexed data follows the chunk.
 pub(crate) fn min_compaction_age_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = size_contributions(queue, chunk, info);
