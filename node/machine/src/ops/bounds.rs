@@ -15,7 +15,7 @@ pub(super) struct Bounds {
     /// How many rows the Raft entry had touched before the transaction began.
     pub(super) begun: u64,
     rows_max: u64,
-    /// The total subscriptions of the queues that the transaction has published to.
+    /// The total number of subscriptions in the queues that the transaction has published to.
     reached: u64,
     /// The queues that get this transaction's routed messages only in later Raft entries.
     pub(super) deferred: BTreeSet<QueueId>,
@@ -31,13 +31,13 @@ impl Bounds {
         }
     }
 
-    /// Raises the transaction's limit on rows touched, because routing through exchanges cannot be
-    /// left to later Raft entries.
+    /// Raises the transaction's limit on rows touched, to cover routing through exchanges. Unlike
+    /// storing the routed messages, routing cannot be left to later Raft entries.
     pub(super) fn allow_routing(&mut self) {
         self.rows_max = COMMAND_ROWS_MAX + ROUTING_ROWS_MAX;
     }
 
-    pub(super) fn check<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Stop> {
+    pub(super) fn check_rows<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Stop> {
         if tx.rows.touched() - self.begun <= self.rows_max {
             return Ok(());
         }
@@ -61,7 +61,9 @@ impl Bounds {
             && self.reached + tx.queue(queue)?.subs.len() as u64 <= TRANSACTION_REACH_MAX)
     }
 
-    pub(super) fn count_target_queue<S: Store>(
+    /// Adds a target queue's subscriptions to the transaction's total, and refuses the transaction
+    /// if that total exceeds the limit.
+    pub(super) fn charge_queue_subs<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         queue: QueueId,

@@ -190,7 +190,7 @@ fn process_deadline<S: Store>(
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Join) => super::joins::time_out(tx, row).map(|()| Some(Part::REPORTED)),
         Some(Due::Runs) => workflows::end::expire(tx, row).map(|()| Some(Part::REPORTED)),
-        Some(Due::Cut) => check_pre_partition_backlog(tx, row),
+        Some(Due::Cut) => handle_partitioning_timer(tx, row),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
             let (first, end) = sweep::handle_age_timer(tx, row)?;
@@ -205,7 +205,7 @@ fn process_deadline<S: Store>(
     }
 }
 
-fn check_pre_partition_backlog<S: Store>(
+fn handle_partitioning_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
 ) -> Result<Option<Part>, StoreError> {

@@ -40,7 +40,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     if let Some(receipt) = find_receipt(tx, command)? {
         return Ok(Reply::Transacted(receipt));
     }
-    split::check_local_key_access(tx, namespace, command)?;
+    split::check_kv_partition_count(tx, namespace, command)?;
     rules::check_named_queue_schemas(tx, namespace, command)?;
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
@@ -73,11 +73,11 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         tx.quota_allowance = allowance;
         for one in &command.cancel {
             cancel::cancel(tx, &command.namespace, one)?;
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
         }
         for (nth, one) in (0..).zip(&command.take_parked) {
             take_parked(tx, command, nth, one)?;
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
         }
         let mut done = Transacted::default();
         let mut caller = None;
@@ -97,11 +97,11 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         )?;
         for put in &command.put {
             done.versions.push(write_key(tx, namespace, command, put)?);
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
         }
         for index in 0..command.joins.len() {
             joins::apply(tx, namespace, command, index, &mut done)?;
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
         }
         // Repeat the KV deletions. The first pass kept any incomplete fan-in or event, and this
         // transaction may have completed it since.
@@ -111,7 +111,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             .filter(|put| put.delete && Join::is_continued(&command.joins, &put.key))
         {
             joins::write_key(tx, namespace, &command.namespace, put, true)?;
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
         }
         Ok(Transacted {
             transit: tx.sent.span,
@@ -151,7 +151,8 @@ fn publish_all<S: Store>(
             )
         };
         let queue = &publish.queue;
-        if let Some(passed) = split::relay_if_unknown(tx, namespace, command, nth, messages)? {
+        if let Some(passed) = split::relay_if_queue_missing(tx, namespace, command, nth, messages)?
+        {
             done.published.push(passed);
         } else if queue == EXCHANGES {
             super::routing::routed::publish(tx, namespace, command, nth, bounds, done)?;
@@ -206,7 +207,7 @@ fn settle_all<S: Store>(
         let queue = lookup::queue(&tx.rows, &command.namespace, queue)?;
         ranges.push((
             lookup::sub(&tx.rows, queue, subscription)?,
-            Range::check(range, &command.reasons)?,
+            Range::parse(range, &command.reasons)?,
         ));
     }
     for may_revoke in [false, true] {
@@ -260,7 +261,7 @@ fn settle_all<S: Store>(
                 None => {}
             }
             tx.touch(*sub);
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
         }
     }
     Ok(())
@@ -330,7 +331,7 @@ fn append<S: Store>(
     messages: Messages<'_>,
     bounds: &mut Bounds,
 ) -> Result<Vec<PositionRun>, Stop> {
-    bounds.count_target_queue(tx, id)?;
+    bounds.charge_queue_subs(tx, id)?;
     let positions = match messages.address {
         Some(address) => workflows::send::publish(tx, id, name, messages, address)?,
         None => {
@@ -338,7 +339,7 @@ fn append<S: Store>(
             append::plan(tx, id, messages)?.execute(tx)?
         }
     };
-    bounds.check(tx)?;
+    bounds.check_rows(tx)?;
     Ok(positions)
 }
 
@@ -363,7 +364,7 @@ fn publish_by_subject<S: Store>(
             // Charge the work budget for matching the route patterns, which costs as much as
             // reading them.
             tx.rows.charge_rows(found.len() as u64);
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
             known.insert(message.subject.clone(), found);
         }
         let found = &known[&message.subject];
@@ -412,7 +413,7 @@ fn publish_by_subject<S: Store>(
             Some(id) => append(tx, id, &queue, some, bounds)?,
             None => split::relay_batch(tx, namespace, command, &queue, some)?,
         };
-        bounds.check(tx)?;
+        bounds.check_rows(tx)?;
         published.push(Placed {
             queue,
             positions,

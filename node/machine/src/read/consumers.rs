@@ -25,7 +25,7 @@ pub struct ConsumerInfo {
     pub subscription: u32,
     /// The session's name, as the client chose it.
     pub session: Bytes,
-    /// How long the session outlives its stream, in milliseconds.
+    /// How long the session is kept after its consumer disconnects, in milliseconds.
     pub session_timeout_ms: u64,
     /// How many unsettled messages the consumer may hold.
     pub credit: u32,

@@ -240,7 +240,7 @@ pub fn explain(
     Ok((found, stat))
 }
 
-/// Adds the reasons for not delivering that come from missing, disconnected or saturated consumers.
+/// Adds an obstacle if consumers are missing, disconnected or out of credit.
 fn add_consumer_obstacles(
     store: &impl Read,
     id: SubId,
@@ -286,8 +286,7 @@ fn add_consumer_obstacles(
     Ok(())
 }
 
-/// Adds the retrying, parked and leased messages that block no others to the reasons for not
-/// delivering.
+/// Adds obstacles for messages that are retrying, parked or leased, but block no others.
 fn add_nonblocking_obstacles(
     store: &impl Read,
     id: SubId,

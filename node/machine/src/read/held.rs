@@ -1,4 +1,4 @@
-//! Lists a consumer's leases, for the stream that resumes its session.
+//! Lists a consumer's leases, which are needed when it reconnects and resumes its session.
 
 use super::error::ReadError;
 use super::rows::{current_sub, sub_row};

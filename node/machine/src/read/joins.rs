@@ -75,8 +75,8 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
 
 /// Checks a `Join` (a change to a fan-in or event) as if its transaction ran in this partition. A
 /// full queue does not cause a refusal, because a relayed join's message can wait for space. The
-/// message needs only the fields that decide whether its queue accepts it. If `removes` is set, the
-/// check assumes that the transaction deletes the join's record first.
+/// message needs only the fields that decide whether its queue accepts it. If `join.removes` is
+/// set, the check assumes that the transaction deletes the join's record first.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
     crate::validate::check_join(&Join {
         removes: false,
@@ -175,8 +175,8 @@ fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
     ))
 }
 
-/// Whether a partition is relaying so many `Join`s that it must refuse new ones for any queue with
-/// a backlog.
+/// Whether this partition's outbox of `Join`s is fuller than one blocked queue may make it. If so,
+/// the partition must refuse new `Join`s for any queue with a relay backlog.
 pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
     Ok(exceeds_backlog_share(outbox.messages, outbox.bytes))
@@ -297,8 +297,8 @@ pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, Re
     Ok(row.partitioned_queues > 0 && !row.is_partitioned_since_joins)
 }
 
-/// Explains which fan-ins and events hold up a queue: the first few incomplete fan-ins that will
-/// publish to it, and the last relayed `Join` for it that was rejected.
+/// Explains which fan-ins and events hold up a queue. Lists the first few incomplete fan-ins that
+/// will publish to the queue, and the latest rejection of a relayed `Join` for the queue.
 pub(super) fn obstacles(
     store: &impl Read,
     namespace: u32,

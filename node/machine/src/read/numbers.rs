@@ -5,8 +5,9 @@ use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};
 use crate::tables::{Table, key, time};
 
 /// After a data loss, positions, tokens and ids resume at the Unix time in microseconds. That
-/// exceeds every number issued before, even in lost history, unless a million were issued per
-/// second throughout. JSON and databases represent such numbers exactly until the year 2255.
+/// exceeds every number issued before, even in the lost part of the log, unless a million numbers
+/// were issued per second throughout. JSON and databases represent such numbers exactly until the
+/// year 2255.
 pub const NUMBERS_PER_MS: u64 = 1000;
 /// How many positions, tokens and ids to skip after a data loss if the clock cannot be used: as
 /// many as a queue uses in eleven days at 100,000 messages per second.

@@ -104,8 +104,8 @@ pub fn onward(
     Ok(found)
 }
 
-/// Before version 7, passed-on messages were tracked per source outbox instead of per batch.
-/// Returns that record for `outbox`, if some of its messages have not reached their final
+/// Reads the record that tracked passed-on messages before version 7: one per source outbox,
+/// instead of one per batch. Returns it only if some of the messages have not reached their final
 /// partition.
 fn legacy_relay_progress(
     store: &impl Read,

@@ -22,7 +22,7 @@ pub struct QueueRule {
     pub is_topic: bool,
 }
 
-/// Whether this partition knows that some queue of its namespace has ever had a schema.
+/// Whether any queue of the namespace has ever had a schema, as far as this partition knows.
 pub fn has_rules(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let row: Option<Namespace> = row::get(store, &key::namespace(id))?;

@@ -174,10 +174,11 @@ impl List {
         for peeked in messages {
             let position = peeked.position;
             let started_ms = peeked.published_at_ms;
-            let header = journal::header(store, RunId { queue, position })?.unwrap_or_else(|| {
-                let message = Message::decode(peeked.message.clone()).unwrap_or_default();
-                journal::journal_from_message(&found.workflow, position, started_ms, message).0
-            });
+            let header =
+                journal::read_header(store, RunId { queue, position })?.unwrap_or_else(|| {
+                    let message = Message::decode(peeked.message.clone()).unwrap_or_default();
+                    journal::journal_from_message(&found.workflow, position, started_ms, message).0
+                });
             let run = to_run_info(&header, position, Some(&peeked));
             if state.is_none_or(|state| state == run.state) {
                 self.page
@@ -211,7 +212,8 @@ impl List {
             let mut fields = Fields::of(&place);
             let position = fields.u64()?;
             let cursor = self.cursor(section, fields.u64()?, position);
-            let header = journal::header(store, RunId { queue, position })?.unwrap_or_default();
+            let header =
+                journal::read_header(store, RunId { queue, position })?.unwrap_or_default();
             self.page
                 .runs
                 .push((cursor, to_run_info(&header, position, None)));

@@ -156,7 +156,7 @@ pub fn run_at(
         position,
     };
     if !journal::is_unfinished(store, run, found.sub.cursor)?
-        && journal::header(store, run)?.is_none()
+        && journal::read_header(store, run)?.is_none()
     {
         let workflow = workflow.into();
         let id = format!("at position {position}");
@@ -172,7 +172,7 @@ fn read_details(
     from: u64,
     count: usize,
 ) -> Result<RunDetails, ReadError> {
-    let (header, entries, next) = match journal::header(store, run)? {
+    let (header, entries, next) = match journal::read_header(store, run)? {
         Some(header) => {
             let (entries, next) = read_entries(store, run, &header, from, count)?;
             (header, entries, next)
@@ -208,7 +208,7 @@ fn read_details(
         stack: stack.into(),
         result: last.value,
         behind: match info.state == RunState::Queued && !info.key.is_empty() {
-            true => run_blocking_key(store, found, run.position)?,
+            true => find_blocking_run_id(store, found, run.position)?,
             false => String::new(),
         },
         run: info,
@@ -303,9 +303,13 @@ pub(super) fn to_run_info(header: &Journal, position: u64, message: Option<&Peek
     info
 }
 
-/// The id of the other workflow run, if any, that blocks the run at `position` because it has the
-/// same key.
-fn run_blocking_key(store: &impl Read, found: &Found, position: u64) -> Result<String, StoreError> {
+/// The id of the workflow run that blocks the run at `position` because both have the same key.
+/// Empty if there is none.
+fn find_blocking_run_id(
+    store: &impl Read,
+    found: &Found,
+    position: u64,
+) -> Result<String, StoreError> {
     let queue = found.id.queue;
     let lane = LaneId {
         sub: found.id,

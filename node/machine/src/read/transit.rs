@@ -354,7 +354,8 @@ pub fn check_target(
     }
 }
 
-/// The name of a queue for which this partition has messages waiting to be relayed to partition 0.
+/// If this partition has messages waiting to be relayed to partition 0, the name of one of their
+/// queues.
 pub fn awaited_queue(store: &impl Read, namespace: &str) -> Result<Option<String>, ReadError> {
     let mut all = outboxes(store, Some(namespace))?.into_iter();
     Ok(all

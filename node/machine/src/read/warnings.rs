@@ -1,5 +1,5 @@
-//! Finds a queue's forward rules, routes and topology that do not work as configured, and its
-//! blocked copies.
+//! Finds problems with a queue: blocked copies, and any forward rule, route, binding or dead-letter
+//! exchange that does not work as configured.
 
 use std::collections::{BTreeMap, BTreeSet};
 

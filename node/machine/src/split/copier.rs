@@ -11,7 +11,7 @@ use crate::limits::IMPORT_ROWS_MAX;
 use crate::lookup;
 use crate::read::{self, ReadError};
 use crate::store::{Read, StoreError};
-use crate::tables::ownership::{Scanned, can_move, namespace_of_key, owner_of, scan};
+use crate::tables::ownership::{Scanned, advance_scan, can_move, namespace_of_key, owner_of};
 use crate::tables::{Key, Table, key};
 
 /// The maximum size of an `Import` command, unless a single row is larger.
@@ -133,7 +133,7 @@ impl Copier {
     fn add_scanned(&mut self, store: &impl Read, rows: &mut Rows) -> Result<(), StoreError> {
         for _ in 0..SEARCHES_MAX {
             let Some(from) = &self.cursor else { break };
-            let Some(Scanned { row, next }) = scan(store, &self.namespaces, from)? else {
+            let Some(Scanned { row, next }) = advance_scan(store, &self.namespaces, from)? else {
                 self.cursor = None;
                 break;
             };

@@ -13,7 +13,7 @@ use crate::limits::SWEEP_ROWS_MIN;
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
-use crate::tables::ownership::{Scanned, owner_of, scan};
+use crate::tables::ownership::{Scanned, advance_scan, owner_of};
 use crate::tables::row::{self, Namespaces};
 use crate::tables::{Key, Table, key};
 use crate::tx::Tx;
@@ -134,7 +134,7 @@ pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     };
     let until = tx.row_limit(SWEEP_ROWS_MIN);
     while tx.rows.touched() < until {
-        let Some(Scanned { row, next }) = scan(&tx.rows, &ids, &from)? else {
+        let Some(Scanned { row, next }) = advance_scan(&tx.rows, &ids, &from)? else {
             if departure.is_last_pass {
                 tx.role = Role::Ordinary;
                 return tx.rows.delete(&key::departure());

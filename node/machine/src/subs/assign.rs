@@ -11,9 +11,9 @@
 //! that holds messages of a key gets more of that key.
 //!
 //! A message is suspect if consumers died while holding it. It is delivered in isolation: to a
-//! consumer that holds nothing, and that gets nothing else until it settles the message. To
-//! guarantee such a consumer, the one that attached first gets only suspect messages while there
-//! are any.
+//! consumer that holds nothing, and that gets nothing else until it settles the message. While
+//! there are suspect messages, the consumer that attached first gets no others, so that at least
+//! one consumer becomes idle.
 //!
 //! Order `total`: only the consumer that attached first is served, with the lowest unleased message
 //! in the order. If that message is waiting for a retry or is blocked, it holds up all later ones.
@@ -50,8 +50,8 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
         none_yet: true,
     };
     let mut done = BTreeSet::new();
-    // Usually no subscription is left over from earlier entries, which saves a lookup per
-    // subscription.
+    // Usually no subscription is left over from earlier entries. Remembering that saves a lookup
+    // per subscription below.
     let mut some_left = true;
     while budget.has_remaining(tx) {
         // Subscriptions that assignment has not reached yet sort before those that it has already
@@ -71,7 +71,7 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
         }
     }
     for id in tx.take_dirty().difference(&done) {
-        if !some_left || !is_unfinished(tx, *id)? {
+        if !some_left || !has_leftover_assignment(tx, *id)? {
             assign(tx, *id, &mut budget, false)?;
         }
     }
@@ -80,7 +80,7 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
 
 /// Whether an earlier entry ran out of budget before assigning all of this subscription's messages,
 /// and the subscription has not been served since.
-fn is_unfinished<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
+fn has_leftover_assignment<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let left = |reached| Ok::<_, StoreError>(tx.rows.get(&key::unassigned(reached, id))?.is_some());
     Ok(left(true)? || left(false)?)
 }

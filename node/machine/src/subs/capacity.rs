@@ -113,8 +113,9 @@ pub(crate) fn admits_oversized<S: Store>(
                 .all(|size| size.messages == 0)))
 }
 
-/// Returns the refusal, if any, for a publish that exceeds a limit, like [`check_capacity`] but on
-/// rows that are already loaded. It names the first subscription in `names` that lags too far.
+/// Checks a publish against the limits like [`check_capacity`], but on rows that are already
+/// loaded. Returns the refusal, if any. A refusal for lag names the first subscription in `names`
+/// that lags too far.
 pub(crate) fn capacity_refusal(
     queue: &Queue,
     subs: &[(SubId, Sub)],

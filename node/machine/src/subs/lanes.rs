@@ -1,14 +1,14 @@
 //! Per-key ordering for order `key`. Each key has a lane, identified by the key's hash.
 //!
-//! Among a key's messages that are not done, delayed or parked out of the lane, at most one is
-//! *offered*: it is in a ready run, like any message of an unordered subscription. Leased messages
-//! are listed in the lane. All others are queued in waiting, retrying or blocked runs. While a key
-//! is leased or parked, none of its messages is offered. Waiting messages therefore cost only their
-//! own rows on disk.
+//! A lane holds its key's unfinished messages, except delayed ones and those parked outside the
+//! delivery order. At most one of them is *offered*: it is in a ready run, like any message of an
+//! unordered subscription. Leased messages are listed in the lane. All others are queued in
+//! waiting, retrying or blocked runs. While a key is leased or parked, none of its messages is
+//! offered. Waiting messages therefore cost only their own rows on disk.
 //!
 //! Since version 3, if a key allows only one lease at a time, leasing the offered message does not
-//! update the lane, which would offer nothing else anyway. The lease is added to the lane later,
-//! and only if an operation needs it there.
+//! update the lane. That is safe because the lane could offer no other message during the lease.
+//! The lease is added to the lane later, and only if an operation needs it there.
 //!
 //! Code that changes a lane must finish by calling [`advance`], which offers the next eligible
 //! message.

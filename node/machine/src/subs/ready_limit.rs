@@ -67,10 +67,9 @@ pub(crate) fn record_sizes<S: Store>(
     )
 }
 
-// Deletes the recorded body sizes of a chunk. For a queue that records none, this function and
-// `body_bytes` charge no reads to the work budget, because entries of earlier versions made no such
-// reads.
-
+/// Deletes the recorded body sizes of a chunk. For a queue that records none, this function and
+/// [`body_bytes`] charge no reads to the work budget. Entries of earlier versions made no such
+/// reads, and their cost must not change.
 pub(crate) fn remove_sizes<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

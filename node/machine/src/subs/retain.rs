@@ -116,9 +116,9 @@ pub(crate) fn index_latest<S: Store>(
         }
     }
     for (first, fewer) in former {
-        count_latest(tx, queue, first, fewer)?;
+        adjust_latest_count(tx, queue, first, fewer)?;
     }
-    count_latest(tx, queue, chunk.first, latest)?;
+    adjust_latest_count(tx, queue, chunk.first, latest)?;
     deferred.sort_unstable();
     for part in deferred.chunks(UNCOUNTED_AT_ONCE) {
         let list = part
@@ -157,12 +157,12 @@ pub(crate) fn uncount_superseded<S: Store>(
         stored.extend(std::iter::from_fn(|| {
             positions.next_if(|next| *next < chunk.end())
         }));
-        count_latest(tx, queue, chunk.first, -((stored.len() - before) as i32))?;
+        adjust_latest_count(tx, queue, chunk.first, -((stored.len() - before) as i32))?;
     }
     Ok(stored)
 }
 
-fn count_latest<S: Store>(
+fn adjust_latest_count<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     first: u64,

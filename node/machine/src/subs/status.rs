@@ -56,9 +56,9 @@ pub(crate) fn set_retention<S: Store>(
     Ok(())
 }
 
-/// A new message has reused this id, so this deletes the stored statuses of finished messages with
-/// the same id. They would otherwise be mistaken for the new message's status.
-pub(crate) fn supersede<S: Store>(
+/// Deletes the statuses of finished messages with this id, because a new message has reused it.
+/// They would otherwise be mistaken for the new message's status.
+pub(crate) fn remove_for_reused_id<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     id: u128,
@@ -68,7 +68,7 @@ pub(crate) fn supersede<S: Store>(
         .try_for_each(|sub| remove(tx, &key::status(SubId { queue, sub }, id)))
 }
 
-/// Position, id and time of publication of the messages in `from..to` whose status is kept.
+/// The position, id and publish time of each message in `from..to` that gets a status.
 pub(crate) fn tracked_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -260,8 +260,8 @@ pub(crate) fn apply_settings<S: Store>(
     }
 }
 
-/// Evicts what is outside the retention limits in the chunks from `at` on, and advances `at`.
-/// Returns true if nothing is left.
+/// Evicts the messages that are outside the retention limits, starting with the chunk at the key
+/// `at`, and advances `at`. Returns true if nothing is left.
 pub(crate) fn sweep<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

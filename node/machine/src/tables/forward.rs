@@ -206,7 +206,7 @@ impl Unsent {
         }
     }
 
-    /// The source queue position of the original message for the pending copy at index `number`.
+    /// For the pending copy at index `number`: the position of its original in the source queue.
     pub(crate) fn position(&self, number: usize) -> u64 {
         self.first_position + if self.staged == 0 { number as u64 } else { 0 }
     }

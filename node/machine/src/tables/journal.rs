@@ -55,6 +55,7 @@ pub struct Endings {
 }
 
 impl Endings {
+    /// The counter for runs whose last journal entry is of the kind `ending`.
     pub(crate) fn of(&mut self, ending: EntryKind) -> &mut u64 {
         match ending {
             EntryKind::Completed => &mut self.completed,
@@ -79,8 +80,7 @@ pub(crate) struct Journal {
     /// The number that the next journal entry gets.
     #[prost(uint64, tag = "5")]
     pub next: u64,
-    /// How many `Record` commands, by which a worker writes to the journal, this workflow run has
-    /// had.
+    /// How many `Record` commands (journal updates from workers) were applied to this workflow run.
     #[prost(uint64, tag = "6")]
     pub records: u64,
     /// The number of journal entries that replay needs. These are the entries from `first` on, plus

@@ -61,8 +61,8 @@ pub(crate) struct Namespace {
     /// deletion.
     #[prost(uint64, tag = "18")]
     pub cascading: u64,
-    /// The size of the message bodies that several queues share, or that remain stored only because
-    /// dead letters or other copies still need them.
+    /// The size of the message bodies that are shared by several queues, plus those that remain
+    /// stored only because dead letters or other copies still need them.
     #[prost(uint64, tag = "19")]
     pub pinned_bytes: u64,
     /// The size of the namespace's exchanges and bindings.

@@ -126,7 +126,7 @@ pub(crate) struct Scanned {
 /// Advances a scan for the rows of `namespaces` by one step from the key `from`, with at most one
 /// search of the store. In tables whose keys start with a namespace id, the rows of other
 /// namespaces are skipped unread. Returns `None` after the last table.
-pub(crate) fn scan(
+pub(crate) fn advance_scan(
     store: &dyn Read,
     namespaces: &BTreeSet<u32>,
     from: &Key,

@@ -209,8 +209,8 @@ pub(crate) struct Queue {
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
     /// Whether the queue may replace one that vanished in a data loss. Consumers of the lost queue
-    /// may still be running. The new queue's offsets therefore count from position 1, which makes
-    /// them start above those consumers' offsets.
+    /// may still be running. The new queue therefore maps offset 0 to position 1, not to its own
+    /// first position. Its first offset is then above those consumers' offsets.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
     /// The workflow state. Set only if the queue's messages are workflow runs.
@@ -279,7 +279,8 @@ pub(crate) struct Routes {
     pub patterns: Vec<String>,
 }
 
-/// Those of a queue's subject patterns that begin with the same token. See [`super::Table::Route`].
+/// A group of one queue's subject patterns, which all begin with the same token. See
+/// [`super::Table::Route`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Routed {
     /// The queue's name.

@@ -151,7 +151,7 @@ pub(crate) struct Sub {
     pub token_floor: u64,
 }
 
-/// Totals by outcome of a subscription's messages, since its creation or last seek.
+/// Counts a subscription's messages by outcome, since its creation or last seek.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Counts {
     /// Messages that were acknowledged.

@@ -39,11 +39,11 @@ pub(crate) fn check_layout(layout: &Layout) -> Result<(), Refusal> {
 }
 
 pub(crate) fn check_place_namespace(command: &PlaceNamespace) -> Result<(), Refusal> {
-    check_name(&command.name)
+    check_placed_namespace_name(&command.name)
 }
 
 pub(crate) fn check_close_placement(command: &ClosePlacement) -> Result<(), Refusal> {
-    check_name(&command.name)?;
+    check_placed_namespace_name(&command.name)?;
     check_floor(command.ended_at.unwrap_or_default())
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn check_sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusa
 }
 
 fn check_placement(placement: &Placement) -> Result<(), Refusal> {
-    check_name(&placement.name)?;
+    check_placed_namespace_name(&placement.name)?;
     check_number("revision", placement.revision)?;
     check_floor(placement.floor)?;
     if placement.shards.len() > 1 || placement.shards.contains(&0) {
@@ -83,7 +83,7 @@ fn check_placement(placement: &Placement) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_name(name: &str) -> Result<(), Refusal> {
+fn check_placed_namespace_name(name: &str) -> Result<(), Refusal> {
     if Name::stored_namespace("name", name)? == Name::DEFAULT {
         return invalid("name", "the default namespace is always in shard 0");
     }

@@ -36,7 +36,7 @@ pub(crate) fn check_transact(command: &Transact) -> Result<(), Refusal> {
     {
         Name::queue("queue", queue)?;
         Name::or_default("subscription", subscription)?;
-        Range::check(range, &command.reasons)?;
+        Range::parse(range, &command.reasons)?;
     }
     for Cancel {
         queue,
@@ -247,7 +247,7 @@ fn check_requirement(require: &Require) -> Result<(), Refusal> {
                 outcome,
                 ..SettleRange::default()
             };
-            Range::check(&range, &[]).map(drop)
+            Range::parse(&range, &[]).map(drop)
         }
     }
 }

@@ -110,6 +110,8 @@ fn check_address(command: &Transact, address: &Address) -> Result<(), Refusal> {
     Name::or_default("subscription", &address.subscription).map(drop)
 }
 
+/// Checks that the settle at index `nth`, which reports a failed workflow step, is an
+/// acknowledgement and carries the error as text.
 fn check_failure(command: &Transact, nth: u32) -> Result<(), Refusal> {
     let lease = command.settle.get(nth as usize);
     let report = command.reports.iter().find(|report| report.nth == nth);

@@ -82,7 +82,7 @@ impl Journal {
 }
 
 /// Reads the header of a workflow run's journal, unless the run has expired.
-pub(crate) fn header(rows: &impl Read, id: RunId) -> Result<Option<Journal>, StoreError> {
+pub(crate) fn read_header(rows: &impl Read, id: RunId) -> Result<Option<Journal>, StoreError> {
     Ok(row::get(rows, &key::journal(id))?.filter(|header: &Journal| !header.is_expired))
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn has_signal<S: Store>(
     let Some(known) = row::get(&tx.rows, &key::signal_id(run, id_of(id)))? else {
         return Ok(false);
     };
-    Ok(header(&tx.rows, run)?.is_some_and(|it| !it.is_signal_id_expired(&known, tx.now_ms)))
+    Ok(read_header(&tx.rows, run)?.is_some_and(|it| !it.is_signal_id_expired(&known, tx.now_ms)))
 }
 
 /// Whether a workflow run exists and has not finished. `cursor` is the cursor of the workflow's

@@ -3,8 +3,8 @@
 //!
 //! A step's message has a return address. When its subscription has finished with it, the outcome
 //! waits in a row until the end of the entry. It is then appended to the run's journal, or relayed
-//! to the run's partition. Outcomes have their own outbox and need no quota, because a full queue
-//! must not block what drains it.
+//! to the run's partition. Outcomes have their own outbox and need no quota. Runs need them to
+//! finish and free space, so a full queue must not block them.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -27,8 +27,8 @@ use crate::transit;
 use crate::tx::Tx;
 use crate::work::{Kind, Step, number_of_key};
 
-/// Builds the return address, which names the calling run, for a workflow step whose message is in
-/// the partition `source`. `namespace` is the id of the namespace that stores that partition.
+/// Builds a workflow step's return address, which names the calling run. `source` is the partition
+/// that holds the step's message, and `namespace` is that partition's internal id.
 pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnAddress {
     ReturnAddress {
         caller: step.caller.clone().unwrap_or_default(),
@@ -136,7 +136,7 @@ pub(crate) fn on_duplicate<S: Store>(
         queue: sub.queue,
         position,
     };
-    match journal::header(&tx.rows, id)?.filter(|it| it.called_by == step_hash_of(&address)) {
+    match journal::read_header(&tx.rows, id)?.filter(|it| it.called_by == step_hash_of(&address)) {
         Some(child) => {
             let last = row::get(&tx.rows, &key::journal_entry(id, child.last))?;
             let report = Report::of_run(&last.unwrap_or_default());
@@ -376,7 +376,7 @@ pub(crate) fn receive<S: Store>(
         position: caller.position,
     };
     if planted(Bug::OutcomeReachesLaterRun)
-        && journal::header(&tx.rows, id)?.is_none_or(|it| it.finished().is_some())
+        && journal::read_header(&tx.rows, id)?.is_none_or(|it| it.finished().is_some())
     {
         let latest = runs::before(&tx.rows, super::sub_of(queue), u64::MAX)?;
         id.position = latest.map_or(0, |run| run.first);

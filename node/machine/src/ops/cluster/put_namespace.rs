@@ -2,8 +2,8 @@
 //!
 //! Only an empty namespace can be deleted. It leaves a tombstone, so that a later namespace of the
 //! same name does not reuse its positions, lease tokens or key versions (guarantees P2, P4). Beyond
-//! [`NAMESPACES_MAX`] tombstones, one is merged into a common floor at which every name without a
-//! tombstone starts, as `tombstone.rs` does for queues.
+//! [`NAMESPACES_MAX`] tombstones, one is merged into a common floor. A new namespace without a
+//! tombstone starts its numbers at that floor. `tombstone.rs` does the same for queues.
 
 use bytes::Bytes;
 
@@ -107,7 +107,7 @@ pub(crate) fn store_tombstone<S: Store>(
         )?;
         all.tombstones += u64::from(former.is_none());
         if all.tombstones > NAMESPACES_MAX {
-            merge_tombstone(tx, all)?;
+            merge_tombstone_into_floor(tx, all)?;
         }
     }
     Ok(())
@@ -221,7 +221,10 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
 /// Removes the tombstone of one deleted namespace, and merges its numbers into the common floor.
 /// The floor is the position, lease token and KV version at which a new namespace without a
 /// tombstone starts.
-fn merge_tombstone<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
+fn merge_tombstone_into_floor<S: Store>(
+    tx: &mut Tx<'_, S>,
+    all: &mut Namespaces,
+) -> Result<(), StoreError> {
     let tombstones = key::all(Table::NamespaceTombstone);
     let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else {
         return Ok(());

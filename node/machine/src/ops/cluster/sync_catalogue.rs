@@ -164,8 +164,8 @@ fn put_placement<S: Store>(
             split::schedule_sweep(tx)?;
         }
     }
-    // When shard 0 recovers its catalogue from another shard's copy, it keeps the namespaces that
-    // it stores itself.
+    // Shard 0 may be recovering its catalogue from another shard's copy. It ignores the placement
+    // of a namespace that it already stores.
     if shard == 0 && local.is_some() {
         return Ok(());
     }

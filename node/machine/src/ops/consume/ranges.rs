@@ -34,7 +34,7 @@ pub(crate) struct Part {
 }
 
 impl Range {
-    pub(crate) fn check(range: &SettleRange, reasons: &[String]) -> Result<Self, Refusal> {
+    pub(crate) fn parse(range: &SettleRange, reasons: &[String]) -> Result<Self, Refusal> {
         let refused = |field, problem| Err(Refusal::Invalid { field, problem });
         let invalid = |field, problem: &str| refused(field, Problem::from(problem));
         let outcome = match Outcome::try_from(range.outcome) {
@@ -125,7 +125,7 @@ impl Range {
         settings: &Settings,
     ) -> RetryTime {
         // A `delay_ms` of 1 stands for no delay, because 0 selects the subscription's backoff. Make
-        // such messages ready at once, so that later messages cannot overtake them.
+        // messages without a delay ready at once, so that later messages cannot overtake them.
         match self.delay_ms == 1 && tx.version >= OUTBOXES {
             true => RetryTime::Now,
             false => RetryTime::At(
@@ -179,17 +179,17 @@ impl Range {
             };
             let current = first_token + (from - run.first) == self.token(from);
             if current || planted(Bug::StaleSettleAccepted) {
-                self.refuse(tail, next_token, at, from, &mut refused);
+                self.add_refusals(tail, next_token, at, from, &mut refused);
                 parts.push(Part { run, from, to });
                 at = to;
             }
         }
-        self.refuse(tail, next_token, at, self.end, &mut refused);
+        self.add_refusals(tail, next_token, at, self.end, &mut refused);
         Ok((parts, refused))
     }
 
-    /// Adds to the list of refusals why the messages at the positions `from..to` cannot be settled.
-    fn refuse(
+    /// Adds refusals for the positions `from..to`: each has a stale lease or was never leased.
+    fn add_refusals(
         &self,
         tail: u64,
         next_token: u64,

@@ -32,7 +32,7 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
         let first_position = given.first_position;
         let count = given.count;
         let first_token = given.first_token;
-        let range = Range::check(given, &command.reasons);
+        let range = Range::parse(given, &command.reasons);
         let range = range.map_err(|refusal| NotSettled {
             first_position,
             count,

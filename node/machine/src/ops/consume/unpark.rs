@@ -1,7 +1,8 @@
 //! Redrives or discards parked messages: immediately if there are few, otherwise as a job that
 //! ticks continue.
 //!
-//! A job visits the parked runs in position order and then, if it covers whole keys, the keys.
+//! A job visits the ranges of parked messages in position order. If it also covers parked message
+//! keys, it visits those next.
 
 use prost::Message as _;
 
@@ -235,8 +236,9 @@ fn process_parked_runs<S: Store>(
     limit: u64,
 ) -> Result<(), StoreError> {
     if job.action() == Action::Redrive {
-        // If the queue was partitioned since the job began, skip the parked messages that the other
-        // partitions no longer wait for. Redriving those could break per-key order.
+        // The queue may have been partitioned since the job began. Skip the parked messages that
+        // the new partitions no longer wait for: those partitions may already have delivered later
+        // messages of the same keys.
         job.next_position = job.next_position.max(tx.sub(id)?.cut_checked);
     }
     let next = job.next_position;

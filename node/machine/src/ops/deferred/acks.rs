@@ -36,7 +36,7 @@ pub(super) type CommandAcks = SmallVec<[Ack; 1]>;
 
 /// Adds a range to a command's acknowledgements, if one consumer holds the whole range under the
 /// given tokens. Returns that consumer.
-pub(super) fn check<S: Store>(
+pub(super) fn try_add<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     range: &Range,

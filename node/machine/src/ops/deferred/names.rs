@@ -1,5 +1,5 @@
-//! Caches name lookups for commands whose writes are buffered. Only other commands can create or
-//! delete a name, and they clear the cache.
+//! Caches name lookups for commands whose writes are buffered. A command that can create or delete
+//! a name is never buffered, and clears the cache.
 
 use smallvec::SmallVec;
 

@@ -72,7 +72,7 @@ pub(super) fn transact<S: Store>(
     if let Some(receipt) = find_receipt(tx, command)? {
         return Ok(Some(Reply::Transacted(receipt)));
     }
-    split::check_local_key_access(tx, namespace, command)?;
+    split::check_kv_partition_count(tx, namespace, command)?;
     crate::rules::check_named_queue_schemas(tx, namespace, command)?;
     let mut publishes = SmallVec::<[_; 2]>::new();
     for PublishTo {
@@ -150,7 +150,7 @@ fn check_and_put<S: Store>(
     {
         let queue = names::queue(tx, &command.namespace, queue)?;
         let sub = names::sub(tx, queue, subscription)?;
-        match acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)? {
+        match acks::try_add(tx, sub, &Range::parse(range, &command.reasons)?, &mut acks)? {
             Some(consumer) if tx.sub_of(consumer)?.is_some() => {}
             _ => return Ok(None),
         }
@@ -174,7 +174,7 @@ pub(super) fn settle<S: Store>(
     };
     let mut acks = acks::CommandAcks::new();
     for range in &command.ranges {
-        if acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)?
+        if acks::try_add(tx, sub, &Range::parse(range, &command.reasons)?, &mut acks)?
             != Some(command.consumer)
         {
             return Ok(None);

@@ -1,14 +1,14 @@
-//! Applies the waits and signals of events. A waiter gets either the signal or its timeout,
-//! whichever comes first.
+//! Applies the waits and signals of events. A wait publishes a message, its *waiter*, when the
+//! event is signalled or the wait times out, whichever comes first.
 //!
-//! A waiter's timer is a delayed copy of the waiter's message, with the event's key as its id. The
-//! timer therefore has a status, and can be cancelled or purged. It is stored in the same partition
-//! as the event's record. If the message belongs to another partition, the state machine cancels
-//! the timer shortly before it is due, and relays the message there.
+//! A wait's timer is a delayed copy of that message, with the event's key as its id. The timer
+//! therefore has a status, and can be cancelled or purged. It is stored in the same partition as
+//! the event's record. If the message belongs to another partition, the state machine cancels the
+//! timer shortly before it is due, and relays the message there.
 //!
-//! A timer for another partition must not use up this partition's limits or retention. If the queue
-//! has either, no timer is stored: the record holds the message, and stands in for the timer in
-//! statuses, cancels and purges.
+//! The timer for another partition's message must not count against this partition's limits or
+//! retention. If the queue has either, no timer is stored. The event's record then holds the
+//! message, and stands in for the timer in statuses, cancels and purges.
 
 use quorate_terms::joins::{EVENT_HEADER, NO_EVENT, TIMEOUT_HEADER};
 
@@ -69,7 +69,7 @@ pub(super) fn wait<S: Store>(
         Timer::Own => Record::Waiting(then.due_at(0)),
         Timer::Foreign => Record::Waiting(then),
         Timer::None => {
-            then.epoch = epoch(tx, home, &join.queue)?;
+            then.epoch = queue_epoch(tx, home, &join.queue)?;
             Record::WaitingWithoutTimer(then)
         }
     };
@@ -89,7 +89,8 @@ enum Timer {
     None,
 }
 
-pub(super) fn epoch<S: Store>(
+/// The queue's id and purge count; `None` if this partition lacks the queue.
+pub(super) fn queue_epoch<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
     queue: &str,
@@ -178,7 +179,7 @@ pub(super) fn signal<S: Store>(
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),
         },
         Some(Record::WaitingWithoutTimer(then))
-            if then.is_current(epoch(tx, home, &then.queue)?) =>
+            if then.is_current(queue_epoch(tx, home, &then.queue)?) =>
         {
             let message = with_header(decode(then.message()), EVENT_HEADER, &join.event);
             let outer = tx.placing;
@@ -241,7 +242,7 @@ pub(super) fn take_timer<S: Store>(
     };
     let position = match then.timer {
         Some(position) => chunk::at(&tx.rows, queue, position)?.map(|_| position),
-        // A stored queue epoch means that this wait has no timer message to look for.
+        // Only a wait without a timer message stores its queue's epoch (id and purge count).
         None if then.epoch.is_some() => None,
         None => ids::position_of(tx, queue, key)?,
     };
@@ -353,7 +354,7 @@ fn untimed_timeout_message<S: Store>(
     home: &Home,
     then: &Continuation,
 ) -> Result<Option<Message>, Stop> {
-    let is_current = then.is_current(epoch(tx, home, &then.queue)?);
+    let is_current = then.is_current(queue_epoch(tx, home, &then.queue)?);
     Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 

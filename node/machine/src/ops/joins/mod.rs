@@ -1,8 +1,8 @@
-//! Applies the steps of fan-ins and events. Since version 7.
+//! Applies `Join`s: changes to fan-ins and events. Since version 7.
 //!
-//! Every name has one record, in partition 0. Other partitions relay their steps there, atomically
-//! with the rest of their transaction. If an older client left a record in another partition, that
-//! fan-in or event is finished in that partition.
+//! Every fan-in or event has one record, in partition 0. Other partitions relay their `Join`s
+//! there, atomically with the rest of their transaction. If an older client left a record in
+//! another partition, that fan-in or event is finished in that partition.
 
 mod events;
 mod fan_in;
@@ -35,8 +35,8 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 use crate::{lookup, quotas, transit, validate};
 
-/// How many of the latest rejected changes to fan-ins and events, relayed from other partitions,
-/// are kept for inspection.
+/// A `Join` relayed from another partition may be rejected. This many of the latest rejections are
+/// kept for inspection.
 const REJECTIONS_KEPT: usize = 16;
 
 /// The result of applying a `Join`: the new state of its fan-in or event, and the outcome to
@@ -46,8 +46,8 @@ struct Decision {
     outcome: JoinOutcome,
 }
 
-/// Applies the transaction's change to a fan-in or event (`Join`) with this index, or relays it to
-/// the partition that stores that state.
+/// Applies the transaction's `Join` (a change to a fan-in or event) at `index`. If another
+/// partition stores the fan-in or event, relays the `Join` there instead.
 pub(super) fn apply<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -55,8 +55,8 @@ pub(in crate::ops) fn write_key<S: Store>(
 }
 
 /// Cancels a wait for an event if no delayed message in this partition serves as its timer. Returns
-/// true if the caller has nothing more to cancel. The transaction never learns the result of a
-/// relayed cancel, so only one that cannot fail (`if_delayed`) is relayed.
+/// true if the caller has nothing more to cancel. A cancel is relayed to partition 0 only if it
+/// cannot fail (`if_delayed`), because the transaction never learns the result.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,

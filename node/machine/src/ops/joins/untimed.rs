@@ -52,9 +52,9 @@ pub(in crate::ops) fn reschedule_untimed<S: Store>(
     Ok(true)
 }
 
-/// If `op` may add limits or retention, removes the event timers (delayed messages) that belong to
-/// other partitions. Under such limits, the timers would displace the queue's own messages. Returns
-/// false if some timers remain for another attempt.
+/// If `op` may add limits or retention to the queue, removes the event timers (delayed messages)
+/// that it holds for other partitions. Under such limits, the timers would displace the queue's own
+/// messages. Returns false if some timers remain for another attempt.
 pub(in crate::ops) fn withdraw_timers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -103,7 +103,7 @@ fn withdraw_timer<S: Store>(
     let waits_ms = then.due_ms.saturating_sub(tx.now_ms);
     let record = if events::take_timer(tx, &home, key, &then)?.is_some() {
         then.timer = None;
-        then.epoch = events::epoch(tx, &home, &then.queue)?;
+        then.epoch = events::queue_epoch(tx, &home, &then.queue)?;
         Record::WaitingWithoutTimer(then)
     } else {
         Record::Waiting(then.due_at(0))

@@ -1,7 +1,8 @@
 //! Keeps the order by key when a running queue is partitioned. ADR 30 has the design.
 //!
-//! The *cut* is the queue's next position at that moment. The new partitions hold back each keyed
-//! subscription until partition 0 has finished its messages before the cut. A timer checks that.
+//! The *cut* is the queue's next position at that moment. In each subscription with order `key`,
+//! the new partitions deliver nothing until partition 0 has finished its messages before the cut. A
+//! timer checks periodically whether it has.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -215,8 +216,8 @@ fn skips_parked(sub: &Sub) -> bool {
     )
 }
 
-/// The position of the message from before the partitioning that partition 0 must finish before the
-/// subscription's other partitions deliver, if any. Call in partition 0.
+/// Finds a message from before the partitioning that still keeps the subscription's other
+/// partitions from delivering, and returns its position. Call in partition 0.
 pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>, StoreError> {
     let sub: Sub = row::get(rows, &key::sub(id))?.unwrap_or_default();
     if sub.cut == 0 || sub.is_held {
@@ -227,8 +228,8 @@ pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>
 }
 
 /// The first message from before the partitioning that partition 0 must finish before the other
-/// partitions deliver. To bound the work, at most `skips_left` parked messages are skipped, and the
-/// next one is returned.
+/// partitions deliver. Parked messages that block nothing are skipped, but at most `skips_left` of
+/// them, to bound the work. The message after those is then returned, even if it is parked.
 fn first_awaited_message(
     rows: &impl Read,
     id: SubId,

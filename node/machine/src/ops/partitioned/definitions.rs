@@ -64,7 +64,7 @@ pub(crate) fn of<S: Store>(
     Ok(found)
 }
 
-/// Records the partition count of a queue in the partition `namespace`.
+/// Stores a queue's partition count. `namespace` names the partition that is being updated.
 pub(crate) fn set_partitions<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

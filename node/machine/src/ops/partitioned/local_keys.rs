@@ -1,9 +1,9 @@
 //! Decides the number of partitions over which a namespace's local KV keys are spread. Only queues
 //! with that partition count may use the keys.
 //!
-//! Since version 7, a Kafka topic without non-Kafka consumers determines the count only until
-//! another queue is partitioned. Each function returns how many partitions need the queue's new
-//! definition.
+//! Since version 7, a Kafka topic that only Kafka clients consume sets that count provisionally:
+//! the next ordinary queue to be partitioned overrides it. The update functions return how many
+//! partitions need the queue's new definition.
 
 use crate::command::PartitionQueue;
 use crate::store::{Read, Store, StoreError};
@@ -30,7 +30,7 @@ pub(crate) fn update_for_partition_count<S: Store>(
     } = *command;
     let is_topic = tx.version >= JOINS && tx.queue(id)?.log.is_some();
     let claims = !is_topic || !tx.queue(id)?.subs.is_empty();
-    let is_sole_user = is_topic && claims && !has_peer_with_workers(tx, id, before)?;
+    let is_sole_user = is_topic && claims && !has_peer_with_subs(tx, id, before)?;
     let row = tx.namespace(id.namespace)?;
     let keys_before = if row.partitioned_queues == 0 {
         0
@@ -58,7 +58,7 @@ pub(crate) fn update_for_partition_count<S: Store>(
 }
 
 /// Whether another queue with this partition count may have subscriptions.
-fn has_peer_with_workers<S: Store>(
+fn has_peer_with_subs<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     count: u32,

@@ -1,9 +1,9 @@
 //! Recovers the definitions that partition 0 has lost, from the partitions that still have them.
 //!
 //! After a restore, partition 0 sends outdated definitions. Adopting one could delete a newer
-//! subscription or shorten a retention. So a partition that has a lost definition applies only the
-//! user's latest change to it, and returns the result. Partition 0 adopts the newest definition
-//! that is returned, and sends it to all partitions.
+//! subscription or shorten a retention. So a partition that still has a lost definition keeps it,
+//! applies only the user's latest change to it, and sends the result back. Partition 0 adopts the
+//! newest definition that it gets back, and sends it to all partitions.
 
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::partitions::split;

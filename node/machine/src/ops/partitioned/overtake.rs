@@ -1,7 +1,7 @@
-//! Lets child runs, and signals, cancels and resumes for unfinished runs, overtake relayed parcels
-//! that a workflow refuses. Otherwise a new run that is blocked by the quota would hold up the
-//! messages that let existing runs finish and free space. The source partition offers only parcels
-//! for which overtaking breaks no ordering. Since version 7.
+//! Lets some relayed batches (parcels) overtake earlier ones that a workflow refuses. These are new
+//! child runs, and the signals, cancels and resumes for unfinished runs. They let existing runs
+//! finish and free space, so a new run that is blocked by the quota must not hold them up. The
+//! source partition offers only parcels for which overtaking breaks no ordering. Since version 7.
 //!
 //! The target partition remembers only the parcels of the last overtaking relay. It refuses other
 //! relays until the source confirms that it has deleted those parcels, so a delayed relay cannot

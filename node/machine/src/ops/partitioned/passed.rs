@@ -1,8 +1,9 @@
-//! Keeps markers of how far partition 0 has received each outbox of unplaced messages: those for a
-//! queue that the sending partition lacks. Since version 7.
+//! Deduplicates the messages that a partition relays to partition 0 because it lacks their queue.
+//! For each such outbox, a marker records how far partition 0 has received it. Since version 7.
 //!
 //! Such an outbox is named after its queue and outlives it, so the marker has to outlive the queue
-//! too. Otherwise a new queue of that name would get the untrimmed messages again.
+//! too. Otherwise a new queue of that name would get messages that were already delivered, but are
+//! still in the outbox.
 
 use crate::command::{Cargo, Relay};
 use crate::store::{Read, Store, StoreError};

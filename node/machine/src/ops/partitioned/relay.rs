@@ -91,9 +91,9 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .parcels
         .first()
         .is_some_and(|first| first.number < before.next);
-    // A relayed queue definition must not wait for the definition that this partition sends in
-    // reply. Partition 0 answers that reply with yet another definition, which would be stuck
-    // behind the waiting one.
+    // If this partition answers a queue definition by sending one back, do not wait for that answer
+    // to be delivered. Partition 0 responds to it with a third definition, which would be stuck in
+    // the outbox behind the first.
     let sent = tx
         .sent
         .span

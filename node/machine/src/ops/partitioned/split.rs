@@ -258,7 +258,7 @@ impl Split {
         let mut all = Vec::new();
         for stays in self.stays {
             let (position, duplicate) = stays.then(|| local.next()).flatten().unwrap_or_default();
-            append::push(&mut all, position, 1, duplicate);
+            append::push_positions(&mut all, position, 1, duplicate);
         }
         Ok(all)
     }
@@ -326,7 +326,7 @@ pub(crate) fn relay_parcel<S: Store>(
 
 /// Relays a transaction's batch to partition 0, if the transaction runs in another partition that
 /// lacks the batch's queue.
-pub(crate) fn relay_if_unknown<S: Store>(
+pub(crate) fn relay_if_queue_missing<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     command: &Transact,
@@ -407,9 +407,9 @@ pub(crate) fn queues_for_subject<S: Store>(
     names.iter().map(find).collect()
 }
 
-/// Refuses a transaction that uses both a lease and partition-local KV keys, if the partition
-/// counts differ. The lease's queue must have as many partitions as the keys are spread over.
-pub(crate) fn check_local_key_access<S: Store>(
+/// Refuses a transaction that uses both a lease and partition-local KV keys, unless the lease's
+/// queue is unpartitioned or has as many partitions as the keys are spread over.
+pub(crate) fn check_kv_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     command: &Transact,

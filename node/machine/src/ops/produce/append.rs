@@ -183,7 +183,7 @@ impl Plan<'_> {
                 .zip(&known)
                 .filter(|(one, at)| at.is_none() && !one.id.is_empty())
             {
-                crate::subs::status::supersede(tx, queue, id_of(&message.id))?;
+                crate::subs::status::remove_for_reused_id(tx, queue, id_of(&message.id))?;
             }
         }
         let (positions, mut superseded) = write_chunks(tx, queue, messages, &known)?;
@@ -243,7 +243,7 @@ fn write_chunks<S: Store>(
     };
     while at < lengths.len() {
         if let Some(position) = known.get(at).copied().flatten() {
-            push(&mut positions, position, 1, true);
+            push_positions(&mut positions, position, 1, true);
             offset += lengths[at] as usize;
             at += 1;
             continue;
@@ -271,7 +271,7 @@ fn write_chunks<S: Store>(
         };
         let (first, older) = write(tx, queue, part)?;
         superseded.extend(older);
-        push(&mut positions, first, (end - at) as u64, false);
+        push_positions(&mut positions, first, (end - at) as u64, false);
         at = end;
         offset += size;
     }
@@ -280,7 +280,7 @@ fn write_chunks<S: Store>(
 
 /// Appends `count` consecutive positions to a batch's list. A batch has at most
 /// [`crate::limits::PUBLISH_MESSAGES_MAX`] messages, so the count fits in a `u32`.
-pub(crate) fn push(
+pub(crate) fn push_positions(
     positions: &mut Vec<PositionRun>,
     first_position: u64,
     count: u64,

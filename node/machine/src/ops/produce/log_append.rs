@@ -28,7 +28,7 @@ const SEQUENCE_MASK: u32 = i32::MAX as u32;
 
 pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
-    tx.quota_allowance = if deletes_keys(tx, id, command)? {
+    tx.quota_allowance = if is_tombstone_batch(tx, id, command)? {
         TOMBSTONES_RESERVE_BYTES
     } else {
         0
@@ -39,7 +39,7 @@ pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
 }
 
 /// Whether the batch is for a compacted log and has only tombstones, the records that delete keys.
-fn deletes_keys<S: Store>(
+fn is_tombstone_batch<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     command: &Append,
@@ -199,8 +199,9 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
             Ok(Reply::Done)
         };
     }
-    // Commit the open transaction only if the command names it, and otherwise abort it. An earlier
-    // transaction can still be open only if its coordinator has lost data.
+    // Commit the open transaction only if the command commits that same serial number, and
+    // otherwise abort it. A transaction with an earlier serial can still be open only if its
+    // coordinator has lost data.
     let commits = command.marker() == Marker::Commit && serial == row.serial;
     end_transaction(tx, id, &mut row, commits)?;
     raise_epoch(&mut row, command.epoch);

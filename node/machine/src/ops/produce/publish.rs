@@ -8,7 +8,7 @@
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
-use super::append::{self, push};
+use super::append::{self, push_positions};
 use super::messages::Messages;
 use super::producer_session::{require_session, require_session_in};
 use crate::command::Publish;
@@ -93,7 +93,7 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
             transit,
         };
         store_receipts(tx, command.producer, seq, run)?;
-        push(&mut positions, first_position, count, duplicate);
+        push_positions(&mut positions, first_position, count, duplicate);
         seq += count;
     }
     drop_receipts(tx, command.producer, acked_seq)?;
@@ -191,7 +191,7 @@ fn read_receipts<S: Store>(
             .into());
         }
         let count = (run.count - skipped).min(end - seq);
-        push(
+        push_positions(
             &mut positions,
             if run.transit.is_some() {
                 0

@@ -141,8 +141,9 @@ pub(crate) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), 
 }
 
 /// Resolves the start of a subscription that partition 0 created at the time `start.at`. If the
-/// subscription arrives here late, `latest` becomes that time, so that messages published since are
-/// not skipped. Otherwise `latest` is kept: shards' clocks differ, so a time is less exact.
+/// subscription reaches this partition late, a start of `latest` is moved back to that time, so
+/// that messages published since are not skipped. Otherwise `latest` is kept: shards' clocks
+/// differ, so a time is less exact.
 pub(crate) fn resolve_relayed_start<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

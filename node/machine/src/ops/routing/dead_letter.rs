@@ -131,9 +131,9 @@ fn unvisited_targets(queues: impl IntoIterator<Item = String>, visited: &[String
         .collect()
 }
 
-/// One dead letter is blocked for the reason `why`. Returns whether dead letters with other routing
-/// keys or headers might still be routable. If the exchange has neither bindings nor an alternate,
-/// all dead letters are blocked, so they stay in one outbox and keep their order.
+/// Whether dead letters with other routing keys or headers might be routable, although this one is
+/// blocked for the reason `why`. If the exchange has neither bindings nor an alternate, all dead
+/// letters are blocked, so they stay in one outbox and keep their order.
 fn may_route_other_classes<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,

@@ -224,8 +224,8 @@ impl Copier {
     }
 
     /// Tries to copy one message to its dead-letter queue or exchange. If the user who set up the
-    /// forwarding lacks permission, the permissions of `successor` are tried. `has_waited` is set
-    /// if an earlier attempt found no route.
+    /// forwarding lacks permission, the permissions of `successor`, the rule's current owner, are
+    /// tried. `has_waited` is set if an earlier attempt found no route.
     pub(crate) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -255,8 +255,8 @@ impl Copier {
             return Ok(Sent::Blocked(Blocked::NotPermitted));
         }
         let message = self.read_message(tx, of, number)?;
-        // Let the copy exceed the quota. Otherwise it would wait for compaction to free space,
-        // while compaction waits for the copy.
+        // Let a copy from a compacted log exceed the quota. Compaction cannot free the original's
+        // chunk while the copy waits, so a full quota could block both forever.
         tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, of, number, to, &message, has_waited, permits)?,

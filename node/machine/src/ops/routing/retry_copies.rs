@@ -72,7 +72,7 @@ fn drain<S: Store>(
     {
         let of: Unsent = row::decode(&place, value)?;
         let mut done = 0;
-        let (is_abandoned, successor) = purge_status_and_owner(tx, &of)?;
+        let (is_abandoned, successor) = read_purge_status_and_owner(tx, &of)?;
         let has_waited = of.class.is_some() || key::last_u64(&place)? < outbox.waited_below;
         while done < of.count() && may_continue(tx, blocked) {
             tx.steps[step].end += 1;
@@ -97,7 +97,7 @@ fn drain<S: Store>(
 /// Returns whether the pending copies were discarded because their source was purged or deleted.
 /// Also returns the current owner of their forward rule. If the original owner was deleted, the
 /// current one stands in, so that the copies do not wait forever.
-fn purge_status_and_owner<S: Store>(
+fn read_purge_status_and_owner<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
 ) -> Result<(bool, Option<Owner>), StoreError> {

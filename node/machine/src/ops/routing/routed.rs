@@ -118,9 +118,9 @@ pub(crate) fn publish<S: Store>(
             later.push((target, some));
             continue;
         }
-        bounds.count_target_queue(tx, *id)?;
+        bounds.charge_queue_subs(tx, *id)?;
         let positions = batch.append(tx, *id, &some, bounds)?;
-        bounds.check(tx)?;
+        bounds.check_rows(tx)?;
         done.published.push(Placed {
             queue: queue.clone(),
             positions,
@@ -190,7 +190,7 @@ fn relay_copies<S: Store>(
         stored.parcel.origin = *id;
         stored.shared = split::relay_parcel(tx, from, queue, stored.clone(), false)?;
         tx.rows.charge_rows(some.len() as u64 / 8);
-        bounds.check(tx)?;
+        bounds.check_rows(tx)?;
         let positions = vec![PositionRun {
             first_position: 0,
             count: some.len() as u32,
@@ -252,7 +252,7 @@ impl Batch {
             }
         }
         tx.rows.charge_rows(count / 8);
-        bounds.check(tx)?;
+        bounds.check_rows(tx)?;
         let unroutable = self
             .copies
             .messages()
@@ -294,7 +294,7 @@ impl Batch {
                 (appended, _) => positions.extend(appended?),
             }
             tx.rows.charge_rows(1);
-            bounds.check(tx)?;
+            bounds.check_rows(tx)?;
         }
         Ok(positions)
     }

@@ -42,7 +42,7 @@ pub(in crate::ops) fn record<S: Store>(
         queue,
         position: record.position,
     };
-    let lease = check_lease_and_reset(tx, id, record)?;
+    let lease = check_lease_and_reset_attempts(tx, id, record)?;
     let mut journal = OpenJournal::of(tx, id)?;
     if record.sequence != journal.header.records && !planted(Bug::StaleLeaseRecords) {
         return Err(Refusal::StaleLease.into());
@@ -120,7 +120,7 @@ struct Lease {
 
 /// Checks that a worker's journal update carries the workflow run's current lease token. Unless the
 /// update reports a failed attempt, also resets the run's counts of failures and consumer deaths.
-fn check_lease_and_reset<S: Store>(
+fn check_lease_and_reset_attempts<S: Store>(
     tx: &mut Tx<'_, S>,
     id: RunId,
     record: &Record,

@@ -168,8 +168,8 @@ pub(in crate::ops) fn may_overtake<S: Store>(
     Ok(journal::is_unfinished(&tx.rows, run, cursor)? && is_addressed_to_run(tx, run, address)?)
 }
 
-/// Whether the signal, cancel or resume in `address` applies to `run`. A parent cancels only its
-/// own child, and not another run with the same id.
+/// Whether the signal, cancel or resume in `address` applies to `run`. A parent's cancel applies
+/// only to the child run that it started, not to another run with the same id.
 fn is_addressed_to_run<S: Store>(
     tx: &Tx<'_, S>,
     run: RunId,
@@ -264,7 +264,7 @@ fn send_signal<S: Store>(
     if journal::has_signal(tx, run, &signal.id)? {
         return Ok(false);
     }
-    let header = journal::header(&tx.rows, run)?;
+    let header = journal::read_header(&tx.rows, run)?;
     if let Some(header) = header.as_ref().filter(|_| can_refuse) {
         header
             .finished()
@@ -360,7 +360,7 @@ fn cancel_or_resume_run<S: Store>(
     can_refuse: bool,
 ) -> Result<bool, Stop> {
     let kind = address.kind();
-    let header = journal::header(&tx.rows, run)?.unwrap_or_default();
+    let header = journal::read_header(&tx.rows, run)?.unwrap_or_default();
     match header.finished() {
         Some(RunState::Cancelled) if kind != AddressKind::Resume => return Ok(false),
         Some(state) if can_refuse => return Err(run_finished_error(&header, state)),

@@ -58,8 +58,8 @@ pub(crate) fn relayed(queue: QueueId, source: u32, cargo: Cargo) -> Key {
         .u8(cargo as u8)
 }
 
-/// The key prefix of the rows that deduplicate messages relayed to partition 0 for queues that
-/// their source partitions lack.
+/// The key prefix of the rows that deduplicate messages which a partition relays to partition 0
+/// because it lacks their queue.
 pub(crate) fn all_passed(namespace: u32) -> Key {
     Key::table(Table::Passed).u32(namespace)
 }
@@ -75,8 +75,8 @@ pub(crate) fn passed(namespace: u32, source: u32, queue: &str) -> Key {
     passed_floor(namespace, source).u128(XxHash3_128::oneshot(queue.as_bytes()))
 }
 
-/// The key prefix of the index of batches that this partition created to pass on the messages of
-/// the received batch `via`.
+/// The key prefix of the index of outgoing batches that pass on the messages of `via`, a batch
+/// received from another partition.
 pub(crate) fn passed_on_batches(namespace: u32, via: Via) -> Key {
     Key::table(Table::Onward)
         .u32(namespace)
