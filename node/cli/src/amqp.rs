@@ -68,7 +68,7 @@ pub(super) struct Import {
     options: Options,
 }
 
-pub(super) fn read(file: &str) -> Result<Definitions, String> {
+pub(super) fn read_definitions(file: &str) -> Result<Definitions, String> {
     let text = match file {
         "-" => text::read(std::io::stdin(), FILE_BYTES_MAX),
         _ => File::open(file)
@@ -142,7 +142,7 @@ async fn list(options: &Options) -> Result<(), Failure> {
 }
 
 async fn import(args: Import) -> Result<(), Failure> {
-    let definitions = read(&args.file).map_err(|why| {
+    let definitions = read_definitions(&args.file).map_err(|why| {
         Failure::usage(
             why,
             "correct it, or pass the file that `rabbitmqctl export_definitions` writes",

@@ -221,7 +221,7 @@ async fn create(
     let mut exchange = Exchange::new(&name, kind);
     exchange.alternate.clone_from(&alternate);
     topology.declare_exchange(exchange).await?;
-    warn_if_missing(&topology, alternate.as_deref()).await;
+    warn_if_exchange_missing(&topology, alternate.as_deref()).await;
     let current = topology.exchange(&name).await?;
     if (current.kind, current.alternate) != (kind, alternate) {
         return Err(Failure::new(
@@ -232,7 +232,7 @@ async fn create(
     print_done(&name, "is ready", options.output)
 }
 
-pub(super) async fn warn_if_missing(topology: &Topology, name: Option<&str>) {
+pub(super) async fn warn_if_exchange_missing(topology: &Topology, name: Option<&str>) {
     let Some(name) = name.filter(|name| !name.is_empty()) else {
         return;
     };

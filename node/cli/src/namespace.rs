@@ -265,7 +265,7 @@ async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
         .await?;
     args.set_key_quotas(&namespaces).await?;
     if let Some(shards) = args.shards {
-        let spread = split::spread(&client, &args.name, partition_shards, shards);
+        let spread = split::spread_partitions(&client, &args.name, partition_shards, shards);
         partition::warn_on_first_data_shard(&client, spread).await?;
     }
     if let Some(partitions) = partitions {

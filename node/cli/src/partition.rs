@@ -164,7 +164,7 @@ pub(super) async fn all_partitions_of(client: &Client, queue: &str) -> Result<Ve
 /// Warns about a queue's unresponsive partitions. `known` holds the partitions that were
 /// unresponsive at the previous call, and is updated. If they have not changed, there is no
 /// warning.
-pub(super) async fn warn_if_missing(
+pub(super) async fn warn_if_partitions_unresponsive(
     client: &Client,
     queue: &str,
     partitions: u32,

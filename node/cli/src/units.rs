@@ -32,7 +32,7 @@ pub(super) fn parse_lifetime(text: &str) -> Result<Duration, String> {
 }
 
 /// Reads `FIRST..LAST`, two durations.
-pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
+pub(super) fn parse_duration_range(text: &str) -> Result<(Duration, Duration), String> {
     let (first, last) = text
         .split_once("..")
         .ok_or_else(|| format!("{text:?} is not a duration range; write 1s..60s"))?;
@@ -47,7 +47,7 @@ pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String>
 }
 
 /// Reads a time such as `2026-12-24T18:00:00Z` or `2026-12-24T19:00:00+01:00`.
-pub(super) fn time(text: &str) -> Result<SystemTime, String> {
+pub(super) fn parse_time(text: &str) -> Result<SystemTime, String> {
     let read = |text: &str| humantime::parse_rfc3339(text).ok();
     let bad = || {
         format!(
@@ -99,7 +99,9 @@ pub(super) fn parse_past_time(text: &str) -> Result<SystemTime, String> {
         Ok(ago) => Ok(now()
             .checked_sub(ago)
             .map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH))),
-        Err(_) => time(text).map_err(|problem| format!("{problem}, or a duration ago, such as 1h")),
+        Err(_) => {
+            parse_time(text).map_err(|problem| format!("{problem}, or a duration ago, such as 1h"))
+        }
     }
 }
 
@@ -168,7 +170,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a rate limit for background work, in bytes per second; 0 means no limit.
-pub(super) fn rate(text: &str) -> Result<u64, String> {
+pub(super) fn parse_byte_rate(text: &str) -> Result<u64, String> {
     match size(text)? {
         1..quorate_terms::limits::RATE_MIN => Err(format!(
             "{text:?} is too slow; write 64KiB or more, or 0 for no limit"
@@ -225,7 +227,7 @@ pub(super) fn format_age(age: Duration) -> String {
 }
 
 /// Parses `name=value`.
-pub(super) fn header(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_header(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
         _ => Err("a header must have the form name=value".into()),
@@ -250,22 +252,22 @@ mod tests {
         );
         assert!(duration("5").is_err() && duration("soon").is_err() && duration("-5s").is_err());
         assert_eq!(
-            duration_range("1s..1m"),
+            parse_duration_range("1s..1m"),
             Ok((Duration::from_secs(1), Duration::from_secs(60)))
         );
-        assert!(duration_range("2s..1s").is_err() && duration_range("1s").is_err());
+        assert!(parse_duration_range("2s..1s").is_err() && parse_duration_range("1s").is_err());
     }
 
     #[test]
     fn parses_timestamps_with_time_zones() {
-        let noon = time("2026-12-24T12:00:00Z");
+        let noon = parse_time("2026-12-24T12:00:00Z");
         assert!(noon.is_ok());
         for same in [
             "2026-12-24T13:00:00+01:00",
             "2026-12-24T06:30:00-05:30",
             "2026-12-24T12:00:00.000+00:00",
         ] {
-            assert_eq!(time(same), noon, "{same}");
+            assert_eq!(parse_time(same), noon, "{same}");
         }
         for bad in [
             "",
@@ -281,7 +283,7 @@ mod tests {
             "2026-12-24T12:00:00é1:00",
             "2026-12-24T12:00:00++1:00",
         ] {
-            assert!(time(bad).is_err(), "{bad}");
+            assert!(parse_time(bad).is_err(), "{bad}");
         }
         assert!(duration("5M").is_err() && duration("5months").is_ok());
     }

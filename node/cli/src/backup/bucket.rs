@@ -53,7 +53,7 @@ impl Object {
 
     /// Starts an upload of roughly `bytes` bytes. The object appears only when the upload is
     /// finished.
-    pub(super) async fn write(&self, bytes: u64) -> io::Result<WriteMultipart> {
+    pub(super) async fn start_upload(&self, bytes: u64) -> io::Result<WriteMultipart> {
         let upload = self.store.put_multipart(&self.path).await?;
         Ok(WriteMultipart::new_with_chunk_size(
             upload,

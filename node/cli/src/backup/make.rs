@@ -12,7 +12,7 @@ use crate::failure::outage::{self, Needs};
 use crate::options::Options;
 use crate::output::print_line;
 use crate::stop::Stop;
-use crate::units::rate;
+use crate::units::parse_byte_rate;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -29,7 +29,7 @@ pub(crate) struct Args {
     /// Destination: a file, s3://BUCKET/KEY, or - for standard output.
     path: Place,
     /// Rate limit in bytes per second, at least 64KiB. 0 means no limit.
-    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = rate)]
+    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_byte_rate)]
     rate: u64,
     #[command(flatten)]
     options: Options,

@@ -204,7 +204,7 @@ impl Sink {
                 return Err(io::Error::other("the key names a folder, not an object"));
             }
             Place::S3 { bucket, key } => {
-                Self::S3(Object::at(bucket, key)?.write(about_bytes).await?)
+                Self::S3(Object::at(bucket, key)?.start_upload(about_bytes).await?)
             }
         })
     }

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::place::Place;
 use crate::output::{Format, print_json, print_line};
-use crate::units::{human_size, ms, rfc3339, time};
+use crate::units::{human_size, ms, parse_time, rfc3339};
 use crate::{Failure, stopped};
 
 #[derive(clap::Args)]
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "INDEX", requires = "log_from")]
     to_index: Option<u64>,
     /// Replay the log only up to this time, such as 2026-12-24T18:00:00Z.
-    #[arg(long, value_name = "TIME", requires = "log_from", conflicts_with = "to_index", value_parser = time)]
+    #[arg(long, value_name = "TIME", requires = "log_from", conflicts_with = "to_index", value_parser = parse_time)]
     to_time: Option<SystemTime>,
     /// Restore only this data shard, into the directory of a stopped node of the same cluster. Then
     /// start the node, and run `quorate shard refound`.

@@ -1,5 +1,5 @@
 //! Injects a plan's faults, one at a time. The leader's interceptor starts each fault when it sees
-//! the triggering command, and [`Faults::finish`] ends the fault.
+//! the triggering command, and [`Faults::end_faults`] ends the fault.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -52,8 +52,8 @@ struct Progress {
     waiting: Vec<(Fault, u64)>,
     injected: Vec<Fault>,
     active: Option<Active>,
-    /// The leader and the consumer sessions at the time the fault began. [`Faults::finish`] needs
-    /// them to recover from the fault.
+    /// The leader and the consumer sessions at the time the fault began. [`Faults::end_faults`]
+    /// needs them to recover from the fault.
     struck: Option<(Option<usize>, Sessions)>,
     writes: BTreeSet<(bool, u64, u64)>,
     /// Whether workflow runs are forced to replay after every write to their journal.
@@ -104,7 +104,7 @@ impl Faults {
     }
 
     /// Whether a fault has killed the workers, and will restart them.
-    pub(super) fn is_killing(&self) -> bool {
+    pub(super) fn has_killed_workers(&self) -> bool {
         let kills = |it: &Active| it.fault.kind.kills_workers();
         self.progress.lock().active.as_ref().is_some_and(kills)
     }
@@ -132,7 +132,7 @@ impl Faults {
         }
     }
 
-    fn loses_responses(&self) -> bool {
+    fn is_dropping_responses(&self) -> bool {
         let lasts = |it: &Active| {
             it.fault.kind == Kind::LoseResponse && it.since.elapsed() < it.fault.duration
         };
@@ -279,13 +279,13 @@ impl Faults {
         ) {
             Some(Kind::PauseWorker) => answer,
             Some(_) => Err(NotDone::Unknown),
-            None if is_publish && self.loses_responses() => Err(NotDone::Unknown),
+            None if is_publish && self.is_dropping_responses() => Err(NotDone::Unknown),
             None => answer,
         }
     }
 
     /// Ends each fault that begins. Returns only if recovering from a fault fails.
-    pub(super) async fn finish(&self, stage: &Stage) -> io::Error {
+    pub(super) async fn end_faults(&self, stage: &Stage) -> io::Error {
         loop {
             self.begun.notified().await;
             let begun = {
@@ -324,13 +324,13 @@ impl Faults {
                 stage.start_workers(false)?;
                 self.note("workers restarted");
                 sleep(fault.duration).await;
-                stage.end_abandoned(sessions, since).await;
+                stage.end_abandoned_sessions(sessions, since).await;
             }
             Kind::LoseResponse => {
                 stage.workers_gateway.start()?;
                 stage.checks_gateway.start()?;
                 sleep(fault.duration).await;
-                stage.end_abandoned(sessions, since).await;
+                stage.end_abandoned_sessions(sessions, since).await;
             }
             Kind::PauseWorker => {
                 sleep(fault.duration).await;
@@ -375,7 +375,7 @@ impl Faults {
         let since = Instant::now();
         stage.nodes.reset_clients(false);
         stage.workers_gateway.kill();
-        stage.end_abandoned(&sessions, since).await;
+        stage.end_abandoned_sessions(&sessions, since).await;
         // Pause the user's check command at the next acknowledgement, so that the check cannot pass
         // before the paused workers have resumed.
         self.progress

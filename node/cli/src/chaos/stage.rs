@@ -174,7 +174,7 @@ impl Stage {
     /// without waiting for the session timeout. This does not count as a failed attempt for the
     /// session's messages. The session of an HTTP receive is never marked as disconnected, so its
     /// leases run until they expire.
-    pub(super) async fn end_abandoned(&self, sessions: &Sessions, since: Instant) {
+    pub(super) async fn end_abandoned_sessions(&self, sessions: &Sessions, since: Instant) {
         sleep(RECONNECT.saturating_sub(since.elapsed())).await;
         for (_, shard) in self.nodes.leaders() {
             let consumers = read::consumers(&shard.state().read()).unwrap_or_default();

@@ -89,7 +89,7 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     let status = tokio::select! {
         biased;
         () = stop.requested() => Err(Failure { code: 130, ..Failure::new("interrupted", "") }),
-        error = run.faults.finish(&run.stage) => Err(Failure::new(format!("failed to end a fault: {error}"), "")),
+        error = run.faults.end_faults(&run.stage) => Err(Failure::new(format!("failed to end a fault: {error}"), "")),
         error = run.skip_time() => Err(Failure::new(format!("failed to skip time: {error}"), "")),
         status = run.supervise(&mut exited) => status,
     };
@@ -100,7 +100,7 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     let names = std::iter::once("check".into())
         .chain((1..=args.worker.len()).map(|nth| format!("worker-{nth}")));
     let outputs = names
-        .map(|name| (name.clone(), run.output(&name)))
+        .map(|name| (name.clone(), run.read_output_tail(&name)))
         .collect();
     exited.sort();
     exited.dedup();
@@ -224,7 +224,10 @@ impl Run<'_> {
                 .extract_if(.., |it| it.group.status().is_some()),
         );
         let mut is_any = false;
-        for mut worker in ended.into_iter().filter(|_| !self.faults.is_killing()) {
+        for mut worker in ended
+            .into_iter()
+            .filter(|_| !self.faults.has_killed_workers())
+        {
             let name = format!("worker-{}", worker.index + 1);
             let status = worker.group.status().unwrap_or(0);
             if NOT_EXECUTED.contains(&status) {
@@ -255,14 +258,17 @@ impl Run<'_> {
     }
 
     fn command_failure(&self, name: &str, problem: &str) -> Failure {
-        let what = format!("the {name} command {problem}\n{}", self.output(name));
+        let what = format!(
+            "the {name} command {problem}\n{}",
+            self.read_output_tail(name)
+        );
         Failure::usage(
             what.trim_end(),
             "correct the command; it runs in the current directory",
         )
     }
 
-    fn output(&self, name: &str) -> String {
+    fn read_output_tail(&self, name: &str) -> String {
         let read = || {
             let mut file = std::fs::File::open(self.logs.join(format!("{name}.log")))?;
             let mut end = Vec::new();

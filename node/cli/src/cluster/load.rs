@@ -42,7 +42,7 @@ pub(super) async fn run_proposed_splits(
     for split in &splits {
         let target = split_and_wait(&cluster, &split.namespaces, force).await?;
         if format == Format::Table {
-            print_line(&format!("moved {} to shard {target}", describe(split)))?;
+            print_line(&format!("moved {} to shard {target}", split_text(split)))?;
         }
         targets.push(target);
     }
@@ -52,7 +52,7 @@ pub(super) async fn run_proposed_splits(
     Ok(targets)
 }
 
-fn describe(split: &ProposedSplit) -> String {
+fn split_text(split: &ProposedSplit) -> String {
     format!(
         "{} ({}/s, {})",
         split.namespaces.join(", "),
@@ -96,7 +96,7 @@ pub(super) fn overload_lines(load: &ClusterLoad) -> Vec<String> {
         lines.push(format!(
             "shard {}: a split would move {}",
             split.source,
-            describe(split)
+            split_text(split)
         ));
     }
     if !load.splits.is_empty() {

@@ -90,7 +90,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         false => None,
     };
     match args.options.output {
-        Format::Json => print_object(&layout, load.as_ref(), new_shards),
+        Format::Json => print_as_json(&layout, load.as_ref(), new_shards),
         Format::Table => print_text(&layout, load.as_ref()),
     }
 }
@@ -109,7 +109,7 @@ fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
         || !planned.leadership && planned.from.as_ref().is_none_or(is_leaving)
 }
 
-fn print_object(
+fn print_as_json(
     layout: &Layout,
     load: Option<&ClusterLoad>,
     new_shards: Option<Vec<u32>>,

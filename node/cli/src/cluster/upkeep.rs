@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::units::{human_size, rate};
+use crate::units::{human_size, parse_byte_rate};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -41,7 +41,7 @@ pub(crate) struct Scrub {
     #[arg(long, value_name = "ID")]
     shard: Option<u32>,
     /// Read rate limit in bytes per second, at least 64KiB. 0 means no limit.
-    #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = rate)]
+    #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = parse_byte_rate)]
     rate: u64,
     #[command(flatten)]
     options: Options,

@@ -391,7 +391,7 @@ impl Plan {
         shards: u32,
     ) -> Result<(), Failure> {
         check_partition_count(existing, wanted)?;
-        wanted.check_kind(existing)?;
+        wanted.check_kafka_topic_exists(existing)?;
         if existing.map_or(wanted.partitions, |existing| existing.partitions) > Some(1) {
             wanted.check_partitioned()?;
         }

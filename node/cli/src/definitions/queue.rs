@@ -85,7 +85,7 @@ impl Queue {
 
     /// Rejects a Kafka topic that does not exist yet. An import could only create an ordinary
     /// queue, which would lack the topic's settings and reject Kafka transactions.
-    pub(super) fn check_kind(&self, existing: Option<&Self>) -> Result<(), Failure> {
+    pub(super) fn check_kafka_topic_exists(&self, existing: Option<&Self>) -> Result<(), Failure> {
         if !self.kafka_topic || existing.is_some_and(|existing| existing.kafka_topic) {
             return Ok(());
         }

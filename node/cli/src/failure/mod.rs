@@ -203,7 +203,7 @@ fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
     SIGNS.iter().any(|sign| answer.contains(sign))
 }
 
-fn is_from_split(error: &Error) -> bool {
+fn is_caused_by_shard_split(error: &Error) -> bool {
     let is_moving = |it: &EndpointAnswer| it.answer.contains("is moving to another shard");
     matches!(error, Error::NoLeader { answers, .. } if answers.iter().any(is_moving))
 }
@@ -212,10 +212,10 @@ fn is_from_split(error: &Error) -> bool {
 fn suggested_action(error: &Error) -> String {
     match error {
         Error::Config(_) => "correct that option; see --help for valid values".into(),
-        Error::Unknown { cause } if is_from_split(cause) => {
+        Error::Unknown { cause } if is_caused_by_shard_split(cause) => {
             "after the split, check whether it was applied; `quorate shard list` shows the progress".into()
         }
-        error if is_from_split(error) => {
+        error if is_caused_by_shard_split(error) => {
             "retry after the split; `quorate shard list` shows its progress".into()
         }
         Error::NoLeader { answers, .. } if answers.iter().any(is_from_node) => {

@@ -98,11 +98,11 @@ fn print(
 ) -> Result<(), Failure> {
     print_json(&with_partition(
         partition,
-        Value::Object(fields(position, published_at_ms, message)?),
+        Value::Object(message_fields(position, published_at_ms, message)?),
     ))
 }
 
-pub(super) fn fields(
+pub(super) fn message_fields(
     position: u64,
     published_at_ms: u64,
     message: Bytes,

@@ -90,7 +90,7 @@ fn parcel_json(outbox: &Outbound, encoded: Bytes) -> Result<Map<String, Value>, 
     };
     object.insert("queue".into(), queue.into());
     // A relayed message gets its position and time only on arrival.
-    let mut fields = contents::fields(0, 0, message)?;
+    let mut fields = contents::message_fields(0, 0, message)?;
     fields.retain(|name, _| name != "position" && name != "published_at");
     object.extend(fields);
     Ok(object)

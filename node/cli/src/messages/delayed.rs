@@ -10,7 +10,7 @@ use crate::clock::now_ms;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
 use crate::partition::{OfQueue, Part, suffix, with_partition};
-use crate::units::{duration, time};
+use crate::units::{duration, parse_time};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
@@ -80,7 +80,7 @@ pub(crate) struct Reschedule {
     #[command(flatten)]
     message: Named,
     /// New delivery time, such as 2026-12-24T18:00:00Z.
-    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "delay", conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, required_unless_present = "delay", conflicts_with = "delay")]
     at: Option<SystemTime>,
     /// New delay, counted from now on this machine's clock.
     #[arg(long, value_name = "DURATION", value_parser = duration)]

@@ -173,7 +173,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .await
                 .transaction();
             let transaction = transaction.put_for(&args.key, args.value, args.ttl);
-            write(
+            commit_and_print(
                 transaction,
                 &args.key,
                 args.if_version,
@@ -221,7 +221,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .await
                 .transaction()
                 .delete(&args.key);
-            write(
+            commit_and_print(
                 transaction,
                 &args.key,
                 args.if_version,
@@ -246,7 +246,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-async fn write(
+async fn commit_and_print(
     transaction: Transaction,
     key: &str,
     if_version: Option<u64>,

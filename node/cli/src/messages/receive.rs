@@ -16,7 +16,7 @@ use crate::failure::outage::Needs;
 use crate::options::Options;
 use crate::output::json::{message, printable};
 use crate::output::{Format, stdout_failure, warn};
-use crate::partition::{OfQueue, position_text, warn_if_missing, with_partition};
+use crate::partition::{OfQueue, position_text, warn_if_partitions_unresponsive, with_partition};
 use crate::stop::Stop;
 use crate::units::{duration, size};
 
@@ -157,7 +157,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             std::future::pending::<()>().await;
         }
         loop {
-            warn_if_missing(&client, &args.queue, partitions, &mut missing).await;
+            warn_if_partitions_unresponsive(&client, &args.queue, partitions, &mut missing).await;
             tokio::time::sleep(PARTITION_CHECK_INTERVAL).await;
         }
     };
@@ -169,7 +169,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let has_waited = matches!(ended, Ok(End::Waited));
     let ended = run.end(ended).await;
     if has_waited && partitions > 0 {
-        warn_if_missing(&client, &args.queue, partitions, &mut missing).await;
+        warn_if_partitions_unresponsive(&client, &args.queue, partitions, &mut missing).await;
     }
     ended
 }

@@ -11,7 +11,7 @@ use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
 use crate::partition::{count_partitions, suffix, with_partition};
-use crate::units::{duration, header};
+use crate::units::{duration, parse_header};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -31,7 +31,7 @@ pub(crate) struct Args {
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
     /// Message header; may be repeated.
-    #[arg(long, value_name = "K=V", value_parser = header)]
+    #[arg(long, value_name = "K=V", value_parser = parse_header)]
     header: Vec<(String, String)>,
     /// Deduplication id.
     #[arg(long, default_value = "", hide_default_value = true)]

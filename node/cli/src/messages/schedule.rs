@@ -14,7 +14,7 @@ use crate::output::frame::Frame;
 use crate::output::json::{printable, put_bytes};
 use crate::output::table::table;
 use crate::output::{Format, print_json, print_line, warn};
-use crate::units::header;
+use crate::units::parse_header;
 use crate::units::rfc3339;
 
 /// Longest body that a table shows, in characters.
@@ -62,7 +62,7 @@ pub(crate) struct Create {
     #[arg(long)]
     key: Option<String>,
     /// Message header; may be repeated.
-    #[arg(long, value_name = "K=V", value_parser = header)]
+    #[arg(long, value_name = "K=V", value_parser = parse_header)]
     header: Vec<(String, String)>,
     #[command(flatten)]
     options: Options,

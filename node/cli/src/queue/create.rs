@@ -113,7 +113,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         answer => answer?,
     };
     if partitions > 0 {
-        args.queue_options.add_to(&client, &args.name).await?;
+        args.queue_options
+            .set_on_partitioned_queue(&client, &args.name)
+            .await?;
     }
     let has_new_limits = args
         .default_subscription

@@ -223,7 +223,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         } else {
             object["unavailable_partitions"] = missing.into();
         }
-        return frame.json(&extras.add_to(object));
+        return frame.json(&extras.add_to_json(object));
     }
     print_summary(&queue, missing.is_empty(), frame)?;
     let defaults = flags::extra_settings_json(&quorate_client::QueueSpec::new());

@@ -114,7 +114,11 @@ impl OptionFlags {
 
     /// Sets the options of a partitioned queue. This is a separate step, because creating such a
     /// queue cannot set them.
-    pub(super) async fn add_to(&self, client: &Client, name: &str) -> Result<(), Failure> {
+    pub(super) async fn set_on_partitioned_queue(
+        &self,
+        client: &Client,
+        name: &str,
+    ) -> Result<(), Failure> {
         let topology = client.topology();
         let options = self.options();
         if options == QueueOptions::default() {
@@ -148,7 +152,7 @@ impl OptionFlags {
         if topology.queue(name).await?.options != options {
             return Err(different_options_error(name));
         }
-        crate::exchange::warn_if_missing(
+        crate::exchange::warn_if_exchange_missing(
             &topology,
             options.dead_letter.as_ref().map(|to| &*to.exchange),
         )
@@ -175,7 +179,7 @@ impl Extras {
             .unwrap_or_default()
     }
 
-    pub(super) fn add_to(&self, mut queue: Value) -> Value {
+    pub(super) fn add_to_json(&self, mut queue: Value) -> Value {
         let Self(options, bindings, limits) = self;
         limits
             .iter()

@@ -95,7 +95,9 @@ impl Settings {
             _ if self.text("amqp-addr").is_empty() && self.text("stomp-addr").is_empty() => {
                 Err("requires --amqp-addr".into())
             }
-            file => crate::amqp::read(file).and_then(|definitions| definitions.policies()),
+            file => {
+                crate::amqp::read_definitions(file).and_then(|definitions| definitions.policies())
+            }
         };
         let policies = Arc::new(policies.map_err(|problem| Invalid {
             key: "amqp-policy",
@@ -141,13 +143,18 @@ impl Gateways {
         let random = Arc::new(SystemRandom);
         let mut all = Self::default();
         if let Some(GatewayPort { listener, node }) = node.take_amqp_port() {
-            let gateway = quorate_amqp::Gateway::new(config.clone(), random.clone(), builder(node));
+            let gateway = quorate_amqp::Gateway::new(
+                config.clone(),
+                random.clone(),
+                client_builder_factory(node),
+            );
             let gateway = Arc::clone(all.amqp.insert(gateway.into()));
             let serve = move |io, _| gateway.serve(Box::new(io));
             all.accepting.spawn(accept(listener, "AMQP", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_mqtt_port() {
-            let gateway = quorate_mqtt::Gateway::new(mqtt, random.clone(), builder(node));
+            let gateway =
+                quorate_mqtt::Gateway::new(mqtt, random.clone(), client_builder_factory(node));
             let gateway = Arc::clone(all.mqtt.insert(gateway.into()));
             let rules = rules(&["mqtt", "mqttv3.1"], true);
             let serve = move |io, arrival: Arrival| {
@@ -157,7 +164,7 @@ impl Gateways {
             all.accepting.spawn(accept(listener, "MQTT", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_stomp_port() {
-            let gateway = quorate_stomp::Gateway::new(config, random, builder(node));
+            let gateway = quorate_stomp::Gateway::new(config, random, client_builder_factory(node));
             let gateway = Arc::clone(all.stomp.insert(gateway.into()));
             let rules = rules(&["v12.stomp", "v11.stomp", "v10.stomp"], false);
             let serve = move |io, _| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
@@ -176,7 +183,7 @@ impl Gateways {
     }
 }
 
-fn builder(node: Local) -> impl Fn() -> ClientBuilder {
+fn client_builder_factory(node: Local) -> impl Fn() -> ClientBuilder {
     move || {
         Client::builder()
             .endpoints([HOST])

@@ -80,12 +80,12 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
         .collect::<Vec<_>>()
         .join(",")
         .parse()
-        .map(with_aliases)
+        .map(with_moved_modules)
 }
 
 /// Some modules have moved from `quorate_node` to other crates. Applies the log levels set for
 /// their old paths, or for `quorate_node`, to their new paths.
-fn with_aliases(given: Targets) -> Targets {
+fn with_moved_modules(given: Targets) -> Targets {
     let mut all = given.clone();
     for (old, new) in MOVED_MODULES {
         // `given` lists the most specific target first.

@@ -31,7 +31,7 @@ impl Settings {
             .into());
         }
         let keep = number("backup-keep", self.text("backup-keep"))?;
-        let rate = crate::units::rate(self.text("backup-rate"));
+        let rate = crate::units::parse_byte_rate(self.text("backup-rate"));
         let bytes_per_second = rate.map_err(|problem| Invalid {
             key: "backup-rate",
             problem,

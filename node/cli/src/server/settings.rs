@@ -135,7 +135,8 @@ impl Settings {
             } else {
                 file.and_then(|file| Some((in_file.get(key)?.clone(), Source::File(file.into()))))
             };
-            if let Some(value) = value.or_else(|| default(key).map(|v| (v, Source::Default))) {
+            if let Some(value) = value.or_else(|| default_value(key).map(|v| (v, Source::Default)))
+            {
                 all.insert(key, value);
             }
         }
@@ -383,7 +384,7 @@ pub(super) fn env_variable_name(key: &str) -> String {
     format!("QUORATE_{}", key.replace('-', "_").to_uppercase())
 }
 
-fn default(key: &str) -> Option<String> {
+fn default_value(key: &str) -> Option<String> {
     let config = Config::new("", "");
     match key {
         "client-addr" => Some(config.client_addr),
@@ -473,17 +474,17 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 
 fn is_switch(key: &str) -> bool {
     ["rejoin", "insecure", "no-http-api"].contains(&key)
-        || default(key).is_some_and(|it| it == "true")
+        || default_value(key).is_some_and(|it| it == "true")
 }
 
 /// Whether a setting accepts a plain number: a count or a size in bytes.
 fn is_numeric(key: &str) -> bool {
     key == "voters-max"
-        || default(key).is_some_and(|it| it.parse::<u64>().is_ok() || it.ends_with("iB"))
+        || default_value(key).is_some_and(|it| it.parse::<u64>().is_ok() || it.ends_with("iB"))
 }
 
 fn is_duration(key: &str) -> bool {
-    default(key).is_some_and(|it| crate::units::duration(&it).is_ok())
+    default_value(key).is_some_and(|it| crate::units::duration(&it).is_ok())
 }
 
 /// Parses a member list such as `n1=host:7401,n2=host:7401`.

@@ -24,7 +24,7 @@ fn table() -> String {
             .next()
             .unwrap_or_default()
             .replace('|', "\\|");
-        let default = default(key).map_or_else(String::new, |default| format!("`{default}`"));
+        let default = default_value(key).map_or_else(String::new, |default| format!("`{default}`"));
         format!(
             "| `{key}` | `{}` | {default} | {help} |\n",
             env_variable_name(key)

@@ -37,7 +37,7 @@ impl NodeStop {
                 Ok((stop, hangup)) => {
                     let _ = report.send(Ok(()));
                     requested
-                        .run_until_cancelled(until_stop(stop, hangup, reload))
+                        .run_until_cancelled(handle_signals_until_stop(stop, hangup, reload))
                         .await;
                     requested.cancel();
                 }
@@ -72,7 +72,7 @@ impl Drop for NodeStop {
     }
 }
 
-async fn until_stop(mut stop: Stop, mut hangup: Signal, reload: impl Fn()) {
+async fn handle_signals_until_stop(mut stop: Stop, mut hangup: Signal, reload: impl Fn()) {
     let reloading = async {
         while hangup.recv().await.is_some() {
             reload();

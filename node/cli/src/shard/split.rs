@@ -130,7 +130,7 @@ async fn split_or_cancel(client: &Client, args: &Args) -> Result<(), Failure> {
 
 /// Splits shards until a namespace's partitions are spread over `shards` shards. `placed` has each
 /// partition's current shard.
-pub(crate) async fn spread(
+pub(crate) async fn spread_partitions(
     client: &Client,
     namespace: &str,
     mut placed: Vec<u32>,

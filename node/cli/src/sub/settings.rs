@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::forward::{self, Rule};
 use crate::Failure;
 use crate::choices::{OnExhaustedArg, OnFullArg, OrderArg};
-use crate::units::{duration, duration_range, header, ms};
+use crate::units::{duration, ms, parse_duration_range, parse_header};
 
 /// Settings that may be changed later.
 #[derive(clap::Args)]
@@ -22,7 +22,7 @@ pub(crate) struct SubFlags {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lease: Option<Duration>,
     /// Retry backoff range, from the first delay to the maximum, at most 30d [default: 1s..60s].
-    #[arg(long, value_name = "FIRST..LAST", value_parser = duration_range)]
+    #[arg(long, value_name = "FIRST..LAST", value_parser = parse_duration_range)]
     backoff: Option<(Duration, Duration)>,
     /// Shorten each backoff at random by up to this percentage, 0 to 100 [default: 20].
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
@@ -47,7 +47,7 @@ pub(crate) struct SubFlags {
     #[arg(long, value_name = "PATTERN")]
     filter: Option<String>,
     /// Only messages with this header; may be repeated.
-    #[arg(long, value_name = "K=V", value_parser = header)]
+    #[arg(long, value_name = "K=V", value_parser = parse_header)]
     filter_header: Vec<(String, String)>,
     /// Publish a copy to another queue when a message is exhausted, parked by a consumer, expired
     /// or dropped, such as exhausted,parked=dead. An empty queue name removes the rule. May be

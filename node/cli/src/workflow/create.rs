@@ -8,7 +8,7 @@ use serde_json::json;
 use super::Untyped;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::units::{duration, duration_range, size};
+use crate::units::{duration, parse_duration_range, size};
 use crate::{Failure, partition};
 
 #[derive(clap::Args)]
@@ -31,7 +31,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: Option<u32>,
     /// The first and the longest delay before retrying a failure [default: 1s..60s].
-    #[arg(long, value_name = "FIRST..LAST", value_parser = duration_range)]
+    #[arg(long, value_name = "FIRST..LAST", value_parser = parse_duration_range)]
     backoff: Option<(Duration, Duration)>,
     /// How long a worker that stops responding keeps its runs [default: 30s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]

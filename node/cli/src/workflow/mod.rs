@@ -17,7 +17,7 @@ use crate::Failure;
 use crate::messages::signal::parse_json;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
-use crate::units::{duration, header, pluralize};
+use crate::units::{duration, parse_header, pluralize};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -65,7 +65,7 @@ struct Named {
 }
 
 impl Named {
-    fn run(&self) -> RunId {
+    fn run_id(&self) -> RunId {
         RunId::from(&self.id).key(self.key.clone().unwrap_or_default())
     }
 
@@ -95,7 +95,7 @@ pub(crate) struct Start {
     #[arg(long)]
     key: Option<String>,
     /// A header of the run's message; may be repeated.
-    #[arg(long, value_name = "K=V", value_parser = header)]
+    #[arg(long, value_name = "K=V", value_parser = parse_header)]
     header: Vec<(String, String)>,
     #[command(flatten)]
     options: Options,
@@ -283,7 +283,7 @@ async fn signal(args: SendSignal) -> Result<(), Failure> {
     let is_new = named
         .workflow(&args.options)
         .await?
-        .signal(named.run(), event, &value)
+        .signal(named.run_id(), event, &value)
         .await?;
     let text = if is_new {
         "got the signal"
@@ -302,8 +302,8 @@ async fn cancel(
 ) -> Result<(), Failure> {
     let workflow = named.workflow(&options).await?;
     let is_new = match force {
-        true => workflow.force_cancel(named.run()).await?,
-        false => workflow.cancel(named.run()).await?,
+        true => workflow.force_cancel(named.run_id()).await?,
+        false => workflow.cancel(named.run_id()).await?,
     };
     let text = match (is_new, force) {
         (false, true) => "was already cancelled",
@@ -322,9 +322,9 @@ async fn await_result(
     }: AwaitResult,
 ) -> Result<(), Failure> {
     let workflow = named.workflow(&options).await?;
-    warn_without_worker(&workflow, named.run()).await;
+    warn_without_worker(&workflow, named.run_id()).await;
     let found = workflow
-        .wait(named.run(), wait.unwrap_or(Duration::MAX))
+        .wait(named.run_id(), wait.unwrap_or(Duration::MAX))
         .await?;
     let state = found.run.state;
     if !state.is_finished() && state != RunState::Parked {

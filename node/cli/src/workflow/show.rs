@@ -44,7 +44,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let name = &args.named.name;
     let workflow: Untyped = client.workflow_ref(name);
     let render = async |frame: &mut Frame| {
-        let found = workflow.show(args.named.run()).await?;
+        let found = workflow.show(args.named.run_id()).await?;
         let obstacles = obstacles(&client, &found).await;
         match frame.format {
             Format::Json => frame.json(&details_json(name, &found, &obstacles)),

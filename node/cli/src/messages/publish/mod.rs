@@ -22,7 +22,7 @@ use crate::output::terminal::is_plain;
 use crate::output::warn;
 use crate::partition::{self, OfQueue};
 use crate::stop::Stop;
-use crate::units::{duration, header, parse_lifetime, time};
+use crate::units::{duration, parse_header, parse_lifetime, parse_time};
 use input::{Form, Input, Line};
 use report::Report;
 
@@ -67,7 +67,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "/JSON/POINTER", value_parser = parse_json_pointer)]
     id_field: Option<String>,
     /// Message header; may be repeated.
-    #[arg(long, value_name = "K=V", value_parser = header)]
+    #[arg(long, value_name = "K=V", value_parser = parse_header)]
     header: Vec<(String, String)>,
     /// Message subject, such as orders.eu.created.
     #[arg(long)]
@@ -76,7 +76,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     delay: Option<Duration>,
     /// Delay delivery until this time, such as 2026-12-24T18:00:00Z.
-    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "delay")]
     at: Option<SystemTime>,
     /// Expire the message this long after it becomes due, unless a consumer holds it at that time
     /// [default: the queue's TTL].
@@ -365,7 +365,11 @@ mod tests {
             extract_field(&value, "/o", 1).is_err()
                 && extract_field(&value, "/missing", 1).is_err()
         );
-        assert!(parse_json_pointer("a").is_err() && header("=x").is_err() && header("x").is_err());
-        assert_eq!(header("a=b=c"), Ok(("a".into(), "b=c".into())));
+        assert!(
+            parse_json_pointer("a").is_err()
+                && parse_header("=x").is_err()
+                && parse_header("x").is_err()
+        );
+        assert_eq!(parse_header("a=b=c"), Ok(("a".into(), "b=c".into())));
     }
 }

@@ -9,7 +9,7 @@ use quorate_terms::limits::BODY_BYTES_MAX;
 use serde_json::{Map, Value};
 
 use crate::output::json::{bytes, read_headers};
-use crate::units::{duration, parse_lifetime, time};
+use crate::units::{duration, parse_lifetime, parse_time};
 
 /// Fields of the JSON output that describe a stored message's position or state. They are ignored
 /// when publishing.
@@ -74,7 +74,7 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
             "delay" => meta.delay = Some(span()?).filter(|delay| *delay > Duration::ZERO),
             "at" => {
                 meta.deliver_at =
-                    Some(time(text()?).map_err(|problem| format!("{name:?}: {problem}"))?)
+                    Some(parse_time(text()?).map_err(|problem| format!("{name:?}: {problem}"))?)
             }
             "ttl" => {
                 meta.ttl = Some(
