@@ -203,7 +203,11 @@ async fn without_disk_space_a_new_upload_does_not_wait_for_all_stalled_ones() {
         began.elapsed()
     };
     let stalled = futures::future::join_all((0..200).map(|_| stall()));
-    let (_, took) = futures::future::join(stalled, honest).await;
+    let took = tokio::select! {
+        biased;
+        _ = stalled => began.elapsed(),
+        took = honest => took,
+    };
     assert!(took <= LAG_MAX + 2 * RESUME_TIME, "{took:?}");
 }
 
@@ -211,8 +215,8 @@ async fn without_disk_space_a_new_upload_does_not_wait_for_all_stalled_ones() {
 async fn a_pause_of_the_node_does_not_make_a_live_sender_overdue() {
     let share = Uploads::new(MIB, 3 * MIB).share("a");
     let mut live = stalled(&share, BLOCK_BYTES);
-    let sent = message(2 * MIB);
-    let mut waiting = pin!(send(&share, &sent));
+    let mut other = share.begin(Size::Exactly(2 * MIB));
+    let mut waiting = pin!(other.append(&[0; BLOCK_BYTES]));
     assert!(poll!(&mut waiting).is_pending());
     sleep(10 * LAG_MAX).await;
     assert!(live.is_overdue());
