@@ -3,7 +3,7 @@
 set -euo pipefail
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=${bench%/*} runs=3 seconds=2
+root=${bench%/*} runs=3 seconds=10
 page=$root/docs/performance.md
 sections=(rate queue transact storage idle compare latency workflow compression small amqp mqtt kafka clients workflows outbox http alone)
 
@@ -16,7 +16,7 @@ source "$bench/kafka/cluster.sh"
 
 usage() {
     cat <<END
-usage: [VARIABLE=VALUE…] bench/all.sh [--runs 3] [--seconds 2]
+usage: [VARIABLE=VALUE…] bench/all.sh [--runs 3] [--seconds 10]
 
 Needs root, KAFKA_HOME and the programs listed in bench/README.md. It builds what these variables do not name:
 
@@ -46,6 +46,16 @@ build() {
     export QUORATE QUORATE_BIN=$QUORATE RIVALS=$generator
 }
 
+# repeat COMMAND...: for a command that prints the table of one run, prints the medians of all runs.
+repeat() {
+    local table tables=()
+    for _ in $(seq "$runs"); do
+        table=$("$@" | grep '^|' | jq -Rnc '[inputs]') || return
+        tables+=("$table")
+    done
+    jq -rs -f "$bench/medians.jq" <<<"${tables[*]}"
+}
+
 measure() {
     local timing=(--runs "$runs" --seconds "$seconds")
     case $1 in
@@ -53,15 +63,14 @@ measure() {
     # Three JVMs on few cores are slow to compile their code.
     kafka) "$bench/kafka.sh" "${timing[@]}" --warmup 20 ;;
     workflow) DEPTHS=128 "$bench/workflow.sh" "${timing[@]}" ;;
-    # Capped links and counts vary so little that one run is enough.
-    rate | queue | transact | storage) "$bench/scale.sh" --only "$1" --runs 1 --mbit 2 --seconds 10 ;;
-    compression) "$bench/scale.sh" --only compression --runs 1 --mbit 100 --seconds 4 ;;
-    small) "$bench/small.sh" ;;
+    rate | queue | transact | storage) "$bench/scale.sh" --only "$1" --mbit 2 "${timing[@]}" ;;
+    compression) "$bench/scale.sh" --only compression --mbit 100 "${timing[@]}" ;;
+    small) repeat "$bench/small.sh" --seconds "$seconds" ;;
     clients) "$bench/clients/run.sh" "${timing[@]}" ;;
     workflows) "$bench/clients/workflows.sh" "${timing[@]}" ;;
-    outbox) "$bench/clients/outbox.sh" --seconds "$seconds" ;;
-    alone) ROWS='backlog restarts' "$bench/alone.sh" "${timing[@]}" ;;
-    idle) "$root/tests/overload/check.sh" idle --seconds 30 ;;
+    outbox) repeat "$bench/clients/outbox.sh" --seconds "$seconds" ;;
+    alone) ROWS='backlog restarts' repeat "$bench/alone.sh" --runs 1 ;;
+    idle) repeat "$root/tests/overload/check.sh" idle --seconds "$seconds" ;;
     esac
 }
 

@@ -36,14 +36,16 @@ tables() {
         def rates($system): map(select(.system == $system).rate) | sort;
         def cell: "\(median | round) (\(min)–\(max))";
         def row: "| \(join(" | ")) |";
+        def sizes($mode): map(select(.mode == $mode)) | group_by(.size)[];
+        def figures: (rates("quorate") | cell), (map(.rss_mib) | sort | median);
         "| Runs at once | Quorate | DBOS | Ratio |", "|--:|--:|--:|--:|",
-        (map(select(.mode == "runs")) | group_by(.size)[]
+        (sizes("runs")
             | rates("quorate") as $ours | rates("dbos") as $theirs
             | [.[0].size, ($ours, $theirs | cell), (($ours | median) / ($theirs | median) * 10 | floor / 10)]
             | row),
         "", "| Quorate | Steps per second | Worker, MiB |", "|---|--:|--:|",
-        (.[] | select(.mode == "steps") | ["One run of \(.size) steps", .rate, .rss_mib] | row),
-        (.[] | select(.mode == "waiting") | ["32 runs beside \(.size) that wait", .rate, .rss_mib] | row)
+        (sizes("steps") | ["One run of \(.[0].size) steps", figures] | row),
+        (sizes("waiting") | ["32 runs beside \(.[0].size) that wait", figures] | row)
     ' "$scratch/results"
 }
 
@@ -65,10 +67,8 @@ for ((run = 1; run <= runs; run++)); do
     stop postgres
     start quorate || exit 1
     for size in 1 32; do measure quorate "$(quorate_endpoints)" runs "$size"; done
-    if ((run == runs)); then
-        for size in 1000 10000; do measure quorate "$(quorate_endpoints)" steps "$size"; done
-        for size in 10000 100000; do measure quorate "$(quorate_endpoints)" waiting "$size"; done
-    fi
+    for size in 1000 10000; do measure quorate "$(quorate_endpoints)" steps "$size"; done
+    for size in 10000 100000; do measure quorate "$(quorate_endpoints)" waiting "$size"; done
     stop quorate
 done
 
