@@ -1,8 +1,9 @@
 //! Memory budgets that no single owner, usually a namespace, can exhaust.
 //!
-//! An owner may hold three times as much as it leaves free. Alone it gets three quarters of the
-//! budget, and each further owner three quarters of the rest. An owner that holds nothing may take
-//! whatever is free. Requests of one owner wait in order, and never behind those of another.
+//! An owner may hold at most three times as many bytes as remain free. A lone owner can therefore
+//! take three quarters of the budget, and each further owner three quarters of the rest. An owner
+//! that holds nothing may take whatever is free. Requests of one owner wait in order, and never
+//! behind those of another.
 
 pub mod node;
 pub mod upload;
@@ -41,7 +42,8 @@ struct State {
     held: BTreeMap<Arc<str>, usize>,
     waiting: BTreeMap<Arc<str>, Queue>,
     last_waiter: u64,
-    /// See [`Budget::alternating`].
+    /// Whether each owner's oldest and newest requests are served in turn; see
+    /// [`Budget::alternating`].
     alternates: bool,
 }
 
@@ -202,7 +204,8 @@ impl Share {
         Place(self, id)
     }
 
-    /// Counts bytes that are in memory already, even beyond the budget. See [`Self::fits`].
+    /// Charges bytes that are already in memory, even if that exceeds the budget. [`Self::fits`]
+    /// tells beforehand whether there is room.
     pub fn charge(&self, bytes: usize) -> Permit {
         self.budget.0.lock().take(self, bytes)
     }
@@ -227,7 +230,7 @@ impl Share {
 }
 
 impl Permit {
-    /// Takes over another permit of the same share.
+    /// Adds the bytes of `other` to this permit. Both must come from the same share.
     fn merge(&mut self, mut other: Self) {
         self.bytes += std::mem::take(&mut other.bytes);
     }

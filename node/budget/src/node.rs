@@ -1,4 +1,4 @@
-//! The budgets of a node's protocol gateways. Each namespace gets a fair share of each.
+//! The budgets of a node's protocol gateways. Each namespace gets a fair share of every budget.
 
 use crate::Budget;
 use crate::upload::Uploads;
@@ -14,7 +14,8 @@ pub struct RequestBudgets {
     pub waiting: Budget,
     /// Memory for the data that connections send while they are throttled.
     pub read_ahead: Budget,
-    /// Memory for responses, except those covered by the send budget.
+    /// Memory for responses. Responses that the service charges to its own send budget are not
+    /// counted here.
     pub responses: Budget,
     /// Memory for the state of consumer groups.
     pub groups: Budget,

@@ -1,12 +1,13 @@
 //! Holds messages while they arrive, so that a slow sender does not make others wait.
 //!
-//! An upload takes memory for its whole size if that is free at once. Otherwise its bytes go to a
-//! spool on disk, where they are charged as they arrive. Only a complete message waits for a
-//! protocol's own budget, so that wait depends on the cluster and never on a client.
+//! An upload is a message that is still arriving. It reserves memory for its whole size if that
+//! much is free at once. Otherwise its bytes go to the spool (temporary disk storage), where they
+//! are charged as they arrive. A message waits for its protocol's own memory budget only once it is
+//! complete. That wait therefore depends on the cluster, and never on a slow client.
 //!
-//! If the spool has no space either, an upload waits for spool space or for the memory for all its
-//! remaining bytes. With that memory it needs nothing more, so uploads cannot deadlock. Meanwhile,
-//! slow senders that hold space are ended.
+//! If the spool has no space either, an upload waits for spool space, or for enough memory for all
+//! its remaining bytes. With that memory it needs nothing more, so uploads cannot deadlock. While
+//! it waits, slow uploads that hold space are aborted.
 
 mod space;
 #[cfg(test)]
@@ -28,12 +29,14 @@ use space::{SHORT_BYTES_MAX, SMALL_BYTES_MAX};
 /// is scarce.
 const LAG_MAX: Duration = Duration::from_secs(3);
 const BYTES_PER_SECOND_MIN: u32 = 256 << 10;
-/// How soon a sender must continue after the node has made it wait. A live sender's bytes are in
-/// the socket by then, and a stalled one must not get another [`LAG_MAX`] while others wait.
+/// How soon a sender must continue after the node has made it wait. The time is short because a
+/// live sender's next bytes are already in the socket. A stalled sender must not get another
+/// [`LAG_MAX`] while other uploads wait.
 const RESUME_TIME: Duration = Duration::from_millis(500);
 /// The size of a read whose bytes go to the spool.
 const SPOOL_READ_BYTES: usize = 32 << 10;
-/// How often to check whether space has become scarce, or the spool has space again.
+/// How often an upload checks for changes in the free space. A slow upload checks whether space has
+/// become scarce, and a waiting upload whether the spool has room again.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why an upload has failed. Nothing of its message was stored.
@@ -84,27 +87,29 @@ pub struct Upload {
     deadline: Instant,
 }
 
-/// The memory that covers an upload's buffer. Without any, the buffer keeps less than one spool
-/// block between calls.
+/// The memory reserved for an upload's buffer. Without a reservation, the buffer keeps less than
+/// one spool block between calls.
 enum Reservation {
-    /// No memory yet. The upload takes some if that is free.
+    /// No memory is reserved yet. The upload reserves some if enough is free.
     Wanted,
-    /// No memory, unless the spool is full.
+    /// The upload writes to the spool, and reserves memory only if the spool is full.
     Spool,
     Own(Permit),
-    /// The allowance of the connection; see [`Interleaving`].
+    /// Memory shared by all incomplete messages of the connection; see [`Interleaving`].
     Allowance(Arc<Permit>),
 }
 
 /// The state of a connection that sends several messages at once.
 ///
-/// If such connections waited for one message's memory while they hold that of another, they could
-/// deadlock. They wait for an allowance instead, which covers all their incomplete messages.
+/// Such connections could deadlock if each held memory for one message while it waited for memory
+/// for another. So a connection waits for an allowance instead: a single reservation that covers
+/// all its incomplete messages.
 #[derive(Default)]
 pub struct Interleaving(Weak<Permit>);
 
 impl Interleaving {
-    /// The caller must keep the total size of the connection's incomplete messages within this.
+    /// The size of an allowance. The caller must keep the total size of the connection's incomplete
+    /// messages within this limit.
     pub const BYTES_MAX: usize = 32 << 20;
 
     async fn allowance(&mut self, share: &UploadShare) -> Arc<Permit> {
@@ -137,8 +142,8 @@ impl UploadShare {
 }
 
 impl Upload {
-    /// Takes memory only if the spool has no space. This suits a caller whose own memory for
-    /// incomplete messages is used up already.
+    /// Makes the upload write to the spool, and reserve memory only if the spool is full. This
+    /// suits a caller that has used up its own memory for incomplete messages.
     pub fn prefer_spool(&mut self) {
         self.reservation = Reservation::Spool;
     }
@@ -156,8 +161,8 @@ impl Upload {
         self.append_interleaved(data, None).await
     }
 
-    /// Like [`Self::append`]. `others` must be given while the connection has other incomplete
-    /// messages.
+    /// Like [`Self::append`]. While the connection has other incomplete messages, the caller must
+    /// pass the connection's [`Interleaving`] as `others`.
     ///
     /// # Errors
     /// The spool cannot be written.
@@ -174,7 +179,8 @@ impl Upload {
         Box::pin(self.append_without_memory(data, others)).await
     }
 
-    /// Reads up to the announced size. The sender may pause for at most `silence_max`.
+    /// Reads the rest of the message, up to its announced size. The sender may pause for at most
+    /// `silence_max`.
     ///
     /// # Errors
     /// The connection fails, its sender is too slow, or the spool cannot be written.
@@ -234,8 +240,8 @@ impl Upload {
         self.deadline <= Instant::now() && holds_scarce_space()
     }
 
-    /// Does not count the time since `began` against the sender, since the node has read nothing.
-    /// After a long wait, only a moment is left.
+    /// Postpones the deadline by the time since `began`, during which the node did not read from
+    /// the sender. The deadline moves to at most `RESUME_TIME` from now.
     pub fn excuse(&mut self, began: Instant) {
         let postponed = self.deadline + began.elapsed();
         let resumed = Instant::now() + RESUME_TIME;
@@ -262,8 +268,9 @@ impl Upload {
         self.spooled.as_ref().map_or(0, |it| it.disk.bytes)
     }
 
-    /// A fast start earns no time for a later stall. Nor is a past delay held against the sender,
-    /// since the node itself may have been paused.
+    /// Postpones the deadline by the time that the arrived bytes would take at the minimum rate.
+    /// The deadline stays within [`LAG_MAX`] from now, so a sender cannot save up time for a later
+    /// stall. A missed deadline restarts from now, since the node itself may have been paused.
     fn postpone_deadline_for(&mut self, arrived_bytes: usize) {
         let earned = Duration::from_secs(arrived_bytes as u64) / BYTES_PER_SECOND_MIN;
         let now = Instant::now();
@@ -281,7 +288,8 @@ impl Upload {
             Reservation::Wanted | Reservation::Own(_) => {}
         }
         let capacity = match self.size {
-            // The caller finishes it at once, and takes its own permit.
+            // This small message is complete with these bytes, so it needs no reservation. The
+            // caller finishes the upload at once, and takes its own permit.
             Size::Exactly(bytes) if bytes == needed && bytes <= SMALL_BYTES_MAX => {
                 self.buffer.reserve_exact(more);
                 return true;
@@ -290,7 +298,7 @@ impl Upload {
             size => size.max(),
         };
         let memory = self.share.memory_for(capacity).try_acquire(capacity);
-        // A request for more than the whole budget is granted less than it asked for.
+        // Check the permit's size, because a budget grants at most its total size.
         let Some(memory) = memory.filter(|it| it.bytes >= capacity) else {
             return false;
         };

@@ -12,9 +12,10 @@ use super::{CHECK_INTERVAL, Interleaving, UploadError};
 use crate::{Budget, Permit, Share};
 
 const MIB: usize = 1 << 20;
-/// Each size class has its own memory, so that larger uploads do not displace smaller ones.
+/// The largest upload in the `small` size class. Each size class has its own memory budget, so that
+/// larger uploads do not displace smaller ones.
 pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
-/// The limit of the second size class.
+/// The largest upload in the `short` size class. Larger uploads are `long`.
 pub(super) const SHORT_BYTES_MAX: usize = MIB;
 const SPOOL_BYTES_MAX: usize = 2048 * MIB;
 
@@ -44,7 +45,8 @@ struct Space {
     small: Budget,
     short: Budget,
     long: Budget,
-    /// For connections that interleave messages, while the spool is full.
+    /// The memory that connections with several incomplete messages use while the spool is full;
+    /// see [`Interleaving`].
     allowances: Budget,
     disk: Budget,
     /// When the size of `disk` must be computed again.
@@ -110,7 +112,7 @@ impl UploadShare {
         budget.share(Arc::clone(&self.owner))
     }
 
-    /// The budget for a reservation of this size.
+    /// This owner's share of the memory budget for uploads of this size.
     pub(super) fn memory_for(&self, bytes: usize) -> Share {
         self.share_of(match bytes {
             0..=SMALL_BYTES_MAX => &self.space.small,
@@ -130,7 +132,8 @@ impl UploadShare {
         } = &*self.space;
         let now = Instant::now();
         let mut resize_at = resize_at.lock();
-        // Asking the file system is too slow to do for each of many uploads.
+        // Query the free disk space only once per interval, since the query is too slow to make for
+        // every upload.
         if resize_at.is_none_or(|at| at <= now) {
             *resize_at = Some(now + CHECK_INTERVAL);
             let free = spool.get().map_or(0, |spool| spool.free_bytes());
@@ -145,7 +148,7 @@ impl UploadShare {
     }
 
     pub(super) fn try_take_disk(&self, bytes: usize) -> Option<Permit> {
-        // A request for more than the whole budget is granted less than it asked for.
+        // Check the permit's size, because a budget grants at most its total size.
         (self.current_disk_share().try_acquire(bytes)).filter(|it| it.bytes == bytes)
     }
 

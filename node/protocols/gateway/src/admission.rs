@@ -23,8 +23,9 @@ impl Admission {
         }
     }
 
-    /// Serves a connection in a task of its own, or refuses it at once. `refusal` encodes the
-    /// refusal from the reason and the first 8 to 16 bytes that the client sent.
+    /// Serves a connection in a task of its own, or refuses it at once. `refusal` builds the
+    /// response to a refused client, given the first 8 to 16 bytes that the client sent and the
+    /// reason.
     pub fn admit<F: Future<Output = ()> + Send + 'static>(
         &self,
         mut io: BoxedIo,
@@ -49,7 +50,8 @@ impl Admission {
             let count = 8 + more.unwrap_or(Ok(0))?;
             io.write_all(&refusal(&first[..count], why)).await?;
             io.shutdown().await?;
-            // Closing a socket with unread bytes would discard the refusal.
+            // Drain the input. Closing a socket with unread bytes resets the connection, and the
+            // client could lose the refusal.
             tokio::io::copy(&mut io, &mut tokio::io::sink()).await
         };
         self.refusals

@@ -1,4 +1,5 @@
-//! What a client logs in with. The cluster checks it, on each of the gateway's requests.
+//! A client's login credentials. The gateway passes them with each request to the cluster, which
+//! checks them.
 
 use quorate_client::ClientBuilder;
 

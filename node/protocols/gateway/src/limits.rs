@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Maximum over-limit connections that are sent a refusal concurrently. Further ones are just
-/// closed.
+/// Maximum refusals being sent at a time to connections beyond the connection limit. Further
+/// connections are closed without a response.
 pub const REFUSALS_MAX: usize = 16;
 /// Timeout for sending a refusal.
 pub const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -11,14 +11,15 @@ pub const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub const INBOX_BYTES: u32 = 8 << 20;
 /// Overhead charged for each request on top of its size.
 pub const REQUEST_OVERHEAD_BYTES: usize = 512;
-/// Publishes up to this size are small, and do not wait behind large ones.
+/// Publishes up to this size have their own memory budget, so they do not wait behind large ones.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
 /// A client that reads nothing for this long is disconnected if other consumers are waiting for
 /// memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Deliveries pause while this many bytes are buffered for a client.
 pub const OUTBOX_BYTES: u64 = 512 << 10;
-/// Request processing also pauses while this many bytes are buffered for a client.
+/// A client's requests are not processed while more than this many bytes of output are buffered for
+/// it.
 pub const OUTBOX_BYTES_MAX: u64 = 32 << 20;
 /// Maximum bytes of a client's publishes in one log entry. A single message may be larger.
 pub const BATCH_BYTES: usize = 1 << 20;

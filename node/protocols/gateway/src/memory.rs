@@ -81,8 +81,8 @@ impl Memory {
 }
 
 impl BufferLimit for Memory {
-    /// Whether the budget allows another delivery. A connection with a larger backlog is stopped
-    /// earlier, which leaves memory for the others.
+    /// Whether the budget allows another delivery. A connection with a large backlog must leave
+    /// more of the budget free, so that memory remains for connections that keep up.
     fn has_room(&self, is_awaited: bool) -> bool {
         let own = self.undelivered.load(Ordering::Relaxed);
         self.deliveries.fits(if is_awaited || own < KEEPS_UP_BYTES {

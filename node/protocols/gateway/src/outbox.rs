@@ -42,7 +42,8 @@ impl Outbox {
         self.added.fetch_add(more, Ordering::Relaxed) + more
     }
 
-    /// Like [`Self::add`], but [`ControlFlow::Break`] makes these bytes the last.
+    /// Like [`Self::add`], but closes the outbox after these bytes if `put` returns
+    /// [`ControlFlow::Break`].
     pub fn add_or_end(&self, put: impl FnOnce(&mut Vec<u8>) -> ControlFlow<()>) -> u64 {
         self.add(|out| {
             if put(out).is_break() {
@@ -67,8 +68,8 @@ impl Outbox {
             .saturating_sub(self.written_bytes())
     }
 
-    /// Total bytes that the writer has taken. The client may receive them before they count as
-    /// written.
+    /// Total bytes that the writer has taken from the buffer, including a write in progress. The
+    /// client may receive these bytes before [`Self::written_bytes`] counts them.
     pub fn taken_bytes(&self) -> u64 {
         let waiting = self.waiting.lock();
         self.added.load(Ordering::Relaxed) - waiting.len() as u64
@@ -107,8 +108,8 @@ impl Outbox {
         self.wake.notify_one();
     }
 
-    /// Writes added bytes to the socket until the outbox is closed. Whenever `idle` passes without
-    /// output, writes `heartbeat` and frees a buffer.
+    /// Writes added bytes to the socket until the outbox is closed. After each period of `idle()`
+    /// without output, writes `heartbeat` and frees the spare write buffer.
     ///
     /// # Errors
     /// The socket has failed.
