@@ -113,7 +113,7 @@ impl Exception {
         !(400..500).contains(&self.code.0)
     }
 
-    /// The method that closes a channel, or with channel 0 the connection.
+    /// Builds the `channel.close` that reports this error, or `connection.close` if `channel` is 0.
     pub(crate) fn close(&self, channel: u16) -> AMQPClass {
         let reply_code = self.code.0;
         let reply_text = short_string(&self.to_string());

@@ -21,7 +21,8 @@ use crate::wire::frame;
 pub struct Config {
     /// Maximum open connections. Further ones are refused.
     pub connections_max: usize,
-    /// Default arguments for queues and exchanges, besides the replicated ones.
+    /// Policies from this node's configuration, which give default arguments to queues and
+    /// exchanges. The cluster's replicated policies apply too.
     pub policies: Arc<Policies>,
     /// The node's name. After a restart, the gateway deletes the exclusive queues that an earlier
     /// process created under this name.
@@ -93,8 +94,8 @@ impl Gateway {
         );
     }
 
-    /// Confirms what was received, requeues unacknowledged messages, and closes all connections.
-    /// The caller sets the deadline.
+    /// Stores and confirms the publishes already received, requeues unacknowledged messages, and
+    /// closes all connections. The caller must apply a timeout.
     pub async fn stop(&self) {
         self.host.stopping.cancel();
         self.admission.wait().await;

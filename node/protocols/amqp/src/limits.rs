@@ -8,8 +8,8 @@ pub use quorate_gateway::limits::*;
 pub const CONNECTIONS_DEFAULT: usize = 1024;
 /// Maximum channels per connection.
 pub const CHANNELS_MAX: u16 = 2047;
-/// Maximum consumers per connection. Each uses a stream, and a cluster connection allows 1,024
-/// streams.
+/// Maximum consumers per AMQP connection. Each consumer needs its own gRPC stream on the gateway's
+/// connection to the cluster, which allows only 1,024 streams.
 pub const CONSUMERS_MAX: usize = 900;
 /// Maximum frame size in bytes.
 pub const FRAME_BYTES_MAX: u32 = 128 * 1024;
@@ -24,13 +24,15 @@ pub const HEARTBEAT_SECONDS: u16 = 60;
 pub const BUFFERED_BYTES_MAX: usize = quorate_budget::upload::Interleaving::BYTES_MAX;
 /// The number of messages prefetched for a `no-ack` consumer.
 pub const NO_ACK_PREFETCH: u32 = 1024;
-/// Longest header value that bindings, filters and native consumers see, in bytes.
+/// Maximum bytes of an AMQP header value that is copied to a Quorate header. Bindings, filters and
+/// Quorate's own clients do not see longer values.
 pub const MIRRORED_BYTES_MAX: usize = 256;
-/// Maximum publishing clients cached for later logins with the same credentials.
+/// Maximum cluster clients that are cached for publishing. A later login with the same credentials
+/// reuses the cached client.
 pub const PUBLISHERS_MAX: usize = 64;
 /// How long a request waits for a leader before its connection is closed.
 pub const CLUSTER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a delivery may stay unacknowledged, by default.
 pub const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// How long an exclusive queue outlives the node that had its connection.
+/// How long an exclusive queue remains after the node that served its connection has died.
 pub const EXCLUSIVE_EXPIRY: Duration = Duration::from_secs(60);

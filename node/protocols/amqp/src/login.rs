@@ -1,5 +1,5 @@
-//! Authenticates connections. Each gets a client with its own credentials, so the cluster checks
-//! permissions.
+//! Authenticates connections. Each connection gets a cluster client with the user's credentials, so
+//! the cluster checks the permissions.
 
 use std::collections::VecDeque;
 
@@ -76,8 +76,9 @@ impl Logins {
     }
 
     /// Returns the client that commits publishes for all connections with these credentials. The
-    /// connections share one producer session, so a new connection costs no log entry. Nor can its
-    /// first message be overtaken while waiting for a session to open.
+    /// connections share one producer session, so a new connection need not open one. That saves a
+    /// log entry, and avoids a wait in which later publishes could overtake the connection's first
+    /// message.
     pub(crate) fn publisher(&self, credentials: &Credentials, namespace: &str) -> Result<Client> {
         let mut all = self.publishers.lock();
         let at = all

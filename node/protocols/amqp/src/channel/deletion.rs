@@ -9,11 +9,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::exception::{Exception, PRECONDITION_FAILED};
 
-/// The longest delay of a deletion. It allows for an election.
+/// How long a deletion may be delayed before it is abandoned. This is long enough for a leader
+/// election.
 const DELAY_MAX: Duration = Duration::from_secs(3);
-/// The longest delay once the connection has ended. Some clients close without waiting.
+/// How long a deletion may be delayed if its connection has ended. It is not zero, because some
+/// clients close without waiting for the response.
 const DELAY_MAX_AFTER_CLOSE: Duration = Duration::from_secs(1);
-/// The time for the reader to reach an end of input that follows the deletion.
+/// How long a delayed deletion waits before it starts. This lets the connection's reader notice
+/// whether the client closed the socket after sending the deletion.
 const READ_AHEAD: Duration = Duration::from_millis(50);
 
 pub(super) fn is_deletion(method: &AMQPClass) -> bool {
@@ -25,13 +28,15 @@ pub(super) fn is_deletion(method: &AMQPClass) -> bool {
     )
 }
 
-/// Runs a deletion that has already been delayed by `delay`, unless it becomes too late first.
+/// Runs a deletion, but gives up once its total delay exceeds the limit. `delay` is how long the
+/// deletion has already waited.
 pub(super) async fn unless_late<T>(
     delay: Duration,
     closing: &CancellationToken,
     deletion: impl Future<Output = Result<T, Exception>>,
 ) -> Result<T, Exception> {
-    // A timer would miss the first poll even if it is already due.
+    // Skip the timer if the limit has passed. Even an expired timer may be pending on its first
+    // poll, which would let the deletion start.
     let exceeds = async |limit: Duration| {
         if delay < limit {
             sleep(limit - delay).await;

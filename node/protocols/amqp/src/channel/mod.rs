@@ -43,10 +43,12 @@ pub(crate) struct Channel {
     transaction: Option<Transaction>,
     /// A method that is waiting for earlier publishes to be stored. It blocks later requests.
     next: Option<BoxFuture<'static, AMQPClass>>,
-    /// When the wait for the latest method began.
+    /// When the channel took the latest method from its inbox. A method's delay is measured from
+    /// then, so it includes the wait for earlier publishes to be stored.
     method_began: Instant,
-    /// The longest stall that the requests in the inbox have waited through. Short waits do not add
-    /// up, so that a long pipeline of deletions is not refused.
+    /// The longest single delay that the requests in the inbox may have suffered, from a slow
+    /// method or a pause in reading. It decides whether a deletion is too late. Delays are not
+    /// summed, so that a long pipeline of quick deletions is not refused.
     longest_stall: Duration,
     is_close_requested: bool,
 }

@@ -47,8 +47,8 @@ pub(super) struct Publisher {
     pub(super) confirmed: Option<u64>,
     waiting: VecDeque<Outgoing>,
     in_flight: Option<BoxFuture<'static, (Vec<Outgoing>, Stored)>>,
-    /// The maximum messages per batch. The limit is halved after a rejected batch, to isolate a
-    /// faulty message or to fit a batch that is too costly to route.
+    /// The maximum messages per batch. The limit is halved after the cluster rejects a batch. That
+    /// isolates a faulty message, or shrinks a batch that is too costly to route.
     batch_max: usize,
 }
 
@@ -71,7 +71,8 @@ impl Publisher {
         self.waiting.push_back(message);
     }
 
-    /// Completes one batch, or waits forever if there is none. Cancel safe.
+    /// Commits and confirms one batch of publishes, or waits forever if there are none. Cancel
+    /// safe.
     pub(super) async fn complete_batch(&mut self) -> Result {
         if self.in_flight.is_none() && !self.waiting.is_empty() {
             let batch = self.next_batch();
@@ -229,7 +230,8 @@ pub(super) async fn commit(
                     is_certain: true,
                 });
             }
-            // A lost connection is AMQP's only way to say that the outcome is unknown.
+            // The outcome is unknown. AMQP can report that only by closing the connection, which
+            // `INTERNAL_ERROR` does.
             Err(error) => {
                 return Err(Failed {
                     why: INTERNAL_ERROR.with(error.to_string()),

@@ -15,7 +15,8 @@ pub(crate) struct Command {
     pub(crate) request: Request,
     /// The request's permit from the connection's memory budget for unprocessed requests.
     pub(crate) share: OwnedSemaphorePermit,
-    /// For a method, how long it may have waited in the socket while nothing was read.
+    /// For a [`Request::Call`], how long the method may have waited in the socket while the gateway
+    /// was not reading.
     pub(crate) unread_for: Duration,
 }
 
@@ -29,8 +30,8 @@ pub(crate) enum Request {
     },
     /// Any other method. The future completes once the connection's earlier publishes are stored.
     Call(AMQPClass, BoxFuture<'static, ()>),
-    /// Opens a single transaction on a channel in confirm mode. Only other protocols send this,
-    /// since AMQP does not allow it.
+    /// Opens a single transaction on a channel in confirm mode. Only gateways for other protocols,
+    /// such as STOMP, send this, since AMQP forbids transactions in confirm mode.
     Begin,
     Refuse(Exception),
     Close,

@@ -1,4 +1,4 @@
-//! The methods of the classes `exchange` and `queue`.
+//! Handles AMQP's `exchange.*` and `queue.*` methods.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Lets another protocol, such as STOMP, drive a single AMQP channel with methods instead of
-//! frames. That protocol only translates, and gets the channel's behaviour and memory budgets.
+//! Lets the gateway for another protocol, such as STOMP, drive a single AMQP channel with method
+//! values instead of encoded frames. That gateway only translates, and reuses the channel's
+//! behaviour and memory budgets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +125,7 @@ impl Link {
         Ok((session, Box::pin(ended)))
     }
 
-    /// Writes what is buffered. The caller sets the deadline.
+    /// Writes the buffered output, and shuts down the writer. The caller must apply a timeout.
     pub async fn close(self) {
         self.outbox.close();
         self.written.cancelled().await;
@@ -207,8 +208,8 @@ impl Session {
         self.send(Request::Publish(message, ticket), bytes).await;
     }
 
-    /// Makes the publishes and settlements up to [`Self::commit`] one transaction. In confirm mode,
-    /// those publishes get no confirmation sequence number.
+    /// Begins a transaction, which contains all publishes and settlements until [`Self::commit`].
+    /// In confirm mode, those publishes get no confirmation sequence number.
     pub async fn begin(&mut self) {
         self.send(Request::Begin, REQUEST_OVERHEAD_BYTES).await;
     }

@@ -97,11 +97,13 @@ impl Dispatcher {
             let next = tokio::select! {
                 biased;
                 next = reader.next() => next?,
-                // A flood of heartbeats would otherwise use up the task's budget before the timer.
+                // Exempt the timer from Tokio's cooperative scheduling. Otherwise a flood of
+                // heartbeats could use up the task's poll budget, and the timer would never fire.
                 end = unconstrained(self.wait_until_overdue()) => return Err(end),
             };
             let began = Instant::now();
-            // A client could cause waits with other frames, to keep a stalled message alive.
+            // Extend upload deadlines only for time spent on a body frame. Otherwise a client could
+            // keep a stalled upload alive by sending other frames that make the gateway wait.
             let is_wait_excused = matches!(next.1, Frame::Body(_));
             match next {
                 (0, Frame::Method(AMQPClass::Connection(method), _)) => {
@@ -271,7 +273,7 @@ impl Dispatcher {
     }
 
     /// Adds a frame to its channel's current request. Returns the request and its size once it is
-    /// complete, unless it is a publish.
+    /// complete. A complete publish is returned by [`Self::store_partial`] instead.
     fn assemble(&mut self, id: u16, frame: Frame) -> Result<Option<(Request, usize)>> {
         let Some(open) = self.channels.get_mut(&id) else {
             return on_closed_channel(frame).map(|()| None);
@@ -327,7 +329,8 @@ impl Dispatcher {
         Ok(None)
     }
 
-    /// How long reading has just been paused, by a frozen process or a full inbox.
+    /// The length of a pause in reading that has just ended, or zero. Reading pauses while the
+    /// process is frozen or the inbox is full.
     fn recent_read_pause(&self) -> Duration {
         let recent = (self.inbox_wait).filter(|(_, ended)| ended.elapsed() < PAUSE_MIN);
         let inbox_wait = recent.map_or(Duration::ZERO, |(began, ended)| ended - began);

@@ -1,5 +1,5 @@
-//! Keeps a connection's exclusive queues alive, and deletes them when it closes. If the node dies,
-//! they expire.
+//! Keeps a connection's exclusive queues alive, and deletes them when the connection closes. If the
+//! node dies, the queues expire.
 
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;

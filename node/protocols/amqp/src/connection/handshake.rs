@@ -219,6 +219,8 @@ fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
     }
 }
 
+/// Checks that the vhost exists and that the user may access it. Then counts the connection against
+/// its quotas, and looks up the cluster's format version.
 async fn open_vhost(
     place: &Vhost,
     user: &str,

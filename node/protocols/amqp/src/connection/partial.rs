@@ -56,17 +56,17 @@ impl Partial {
         self.part = part;
     }
 
-    /// Stores what has arrived, and returns the message if it is complete. `others` is given if the
-    /// connection has more partly received messages.
+    /// Stores what has arrived, and returns the message if it is complete. The caller passes
+    /// `others` if the connection has other partly received messages.
     pub(super) async fn store(
         &mut self,
         memory: &Memory,
         others: Option<&mut Interleaving>,
     ) -> Result<Option<Published>, UploadError> {
         let is_complete = self.missing_bytes == 0;
-        // An incomplete message is charged to the upload budget. The exception is a connection's
-        // only incomplete message, while it has no body: its header counts as part of the read
-        // buffer.
+        // An incomplete message is charged to the upload budget, with one exception: the
+        // connection's only incomplete message is not charged until body bytes arrive. Until then,
+        // its content header counts as part of the read buffer.
         let must_keep = !is_complete && (others.is_some() || !self.part.is_empty());
         if must_keep || self.upload.is_some() {
             Box::pin(self.move_to_upload(memory, others)).await?;

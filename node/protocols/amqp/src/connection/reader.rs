@@ -52,7 +52,7 @@ impl Reader {
             .await
             .map_err(|_| End::Lost)?
             .to_be_bytes();
-        // Older clients send the second header, which also means AMQP 0-9-1.
+        // Older clients send `AMQP 1 1 0 9`, which also means AMQP 0-9-1.
         if [PROTOCOL_HEADER, b"AMQP\x01\x01\0\x09"].contains(&&given) {
             return Ok(());
         }

@@ -17,7 +17,7 @@ const QUOTA_RETRY: Duration = Duration::from_millis(100);
 const OCCUPY_TIMEOUT: Duration = Duration::from_secs(3);
 const OCCUPY_RETRY: Duration = Duration::from_secs(5);
 
-/// How a connection appears in its namespace's list.
+/// How a connection appears in the list of its namespace's connections.
 pub(crate) struct Listing {
     pub(crate) protocol: &'static str,
     pub(crate) name: String,
@@ -73,7 +73,9 @@ pub(super) async fn wait_until_ended(
     }
 }
 
-/// Returns once the credentials no longer grant access. Quotas never close an open connection.
+/// Returns once the credentials no longer grant access. Meanwhile, registers the connection with
+/// the cluster again whenever its quota slot is lost. Reaching a quota never closes an open
+/// connection.
 async fn wait_until_revoked(
     vhost: &Vhost,
     listing: &Listing,

@@ -112,8 +112,8 @@ impl Argument<'_> {
         ))
     }
 
-    /// Rejects an unknown `x-quorate-` argument. As in RabbitMQ, other names belong to the
-    /// application.
+    /// Rejects an unrecognized argument if its name starts with `x-quorate-`. As in RabbitMQ, other
+    /// unknown names are allowed, since applications may add their own.
     pub(crate) fn reject_unknown_extension(self) -> Result {
         match self.name.starts_with("x-quorate-") {
             true => Err(PRECONDITION_FAILED.with(format!("unsupported arg '{}'", self.name))),

@@ -53,7 +53,8 @@ impl Consuming {
             own: own.clone(),
             ..Self::default()
         };
-        // A policy's labels sort first, so the queue's own arguments override them.
+        // The labels are visited in name order, and a policy's labels sort first. So the queue's
+        // own arguments override the policy's.
         for (name, value) in &queue.options.labels {
             let name = name.strip_prefix(POLICY_PREFIX).unwrap_or(name);
             all.is_quorum |= name == "x-queue-type" && value == "quorum";
@@ -94,7 +95,8 @@ impl Consuming {
     }
 
     /// Whether the gateway must drop a rejected message itself, by acknowledging it. The cluster
-    /// cannot do so before format version 6, or when a consumer overrides its queue's setting.
+    /// cannot drop the message before format version 6, or when a consumer overrides its queue's
+    /// setting.
     pub(crate) fn acknowledges_rejects(&self) -> bool {
         self.on_reject == Some(true) && !self.has_dead_letter_exchange
     }

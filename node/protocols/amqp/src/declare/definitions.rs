@@ -34,7 +34,7 @@ struct Named {
 
 #[derive(Deserialize)]
 struct In<T> {
-    /// Absent in the export of a single vhost.
+    /// The object's vhost. An export of a single vhost omits it.
     vhost: Option<String>,
     #[serde(flatten)]
     spec: T,
@@ -266,8 +266,8 @@ impl Definitions {
             .filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
     }
 
-    /// Stores and applies a vhost's policies. Returns warnings if they cannot be stored, or if
-    /// partitioned queues reject them.
+    /// Stores and applies a vhost's policies. Returns warnings if the policies cannot be stored, or
+    /// if partitioned queues reject the new settings.
     async fn apply_policies(&self, vhost: &Vhost) -> Result<Vec<String>, Vec<String>> {
         let is_here = |name: &str| namespace_of(name) == namespace_of(&vhost.name);
         let own: Vec<_> = self

@@ -29,6 +29,7 @@ pub(crate) struct ExchangeSpec {
 }
 
 impl ExchangeSpec {
+    /// Converts the declaration to a Quorate exchange, with the matching policy applied.
     pub(super) fn resolve(&self, vhost: &Vhost, stored: &Policies) -> Result<Exchange> {
         let delays = self.kind == DELAYED;
         let kind = if delays {
@@ -130,9 +131,9 @@ impl ExchangeSpec {
             current.labels.get(ALTERNATE)
         };
         check_equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
-        // Apply any new policy, and redeclare so that the user becomes an owner of the alternate
-        // exchange. Errors are ignored, because a user who may not change this exchange may still
-        // use it.
+        // Apply any new policy. Also redeclare the exchange, which adds this user to its owners:
+        // the users whose permissions allow routing to the alternate exchange. Ignore errors,
+        // because a user who may not change this exchange may still use it.
         let has_changed = reconcile::reconcile_exchange(vhost, &stored, &current)
             .await
             .unwrap_or(false);

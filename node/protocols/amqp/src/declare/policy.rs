@@ -1,4 +1,5 @@
-//! Policies in RabbitMQ's format: default arguments for queues and exchanges, by name.
+//! Policies in RabbitMQ's format. A policy gives default arguments to the queues and exchanges
+//! whose names match its pattern.
 
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
@@ -134,7 +135,8 @@ impl Policy {
         self.priority
     }
 
-    /// The policy's keys that have no effect, such as misspelt ones and those of federation.
+    /// The policy's keys that have no effect in Quorate, such as misspelt keys and federation
+    /// settings.
     pub(super) fn unsupported_keys(&self) -> Vec<String> {
         let keys = self
             .arguments(false)

@@ -49,7 +49,7 @@ pub(crate) struct QueueSpec {
 }
 
 /// How long the queue may go unused before it is deleted. An exclusive queue always has an expiry,
-/// in case its node dies.
+/// so that it is deleted even if the node that serves its connection dies.
 pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Duration> {
     options
         .expires
@@ -58,8 +58,8 @@ pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Durat
         .min()
 }
 
-/// An error suffix that lists the arguments set by a policy. One of them may have caused the error,
-/// although the client did not send it.
+/// A suffix for error messages that lists the arguments set by a policy. Such an argument may have
+/// caused the error, although the client did not send it.
 fn policy_note(options: &QueueOptions) -> String {
     let names: Vec<_> = options
         .labels
@@ -74,6 +74,8 @@ fn policy_note(options: &QueueOptions) -> String {
 }
 
 impl QueueSpec {
+    /// Converts the declaration to Quorate's queue settings and options, with the matching policy
+    /// applied.
     pub(super) fn resolve(
         &self,
         vhost: &Vhost,
@@ -145,9 +147,9 @@ impl QueueSpec {
                 .transpose();
         };
         self.check_redeclaration(vhost, &queue.options)?;
-        // Redeclare, to renew the queue's expiry and make the user an owner of its dead-letter
-        // exchange. If the queue has no expiry, ignore errors, so that a consumer can start despite
-        // missing grants or a full disk.
+        // Redeclare the queue. That renews its expiry, and adds this user to the users whose
+        // permissions allow its dead-lettering. If the queue has no expiry, ignore errors, so that
+        // a consumer can start despite missing grants or a full disk.
         if queue.options.expires.is_some() {
             vhost.check(topology.declare_queue(&self.name, new, options).await)?;
         } else if queue.options.dead_letter.is_some() {

@@ -31,8 +31,8 @@ const FIXED: [&str; 5] = [
 /// The labels of a queue or exchange, with the arguments of `policy` replacing those of the
 /// previous policy.
 fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
-    // Keep the labels if no policy matches here and they name no replicated policy. They may come
-    // from a policy file that only another node has.
+    // If no policy matches on this node, keep the labels unless they came from a replicated policy.
+    // They may come from a policy file that only another node has.
     if policy.is_none() && !labels.contains_key(STORED_POLICY_LABEL) {
         return labels.clone();
     }
@@ -75,8 +75,8 @@ fn set_if_changed<T: PartialEq>(current: &mut T, old: T, new: T) {
     }
 }
 
-/// Reconciles a queue with its policy, and returns whether it changed. `added` holds additional
-/// arguments of the queue itself.
+/// Applies the matching policy to a queue, and returns whether the queue changed. `added` holds
+/// arguments to add to the queue's own.
 pub(super) async fn reconcile_queue(
     vhost: &Vhost,
     stored: &Policies,
@@ -119,9 +119,10 @@ pub(super) async fn reconcile_queue(
     if labels == current.labels && options == *current {
         return Ok(false);
     }
-    // Update in three steps. First write options with the dead-letter exchange and strategy of
-    // either policy, so that dead-lettering applies while the limits change. Then update the
-    // settings. Write the new labels last, so that the next attempt repairs a partial update.
+    // Update in three steps. First, write options that enable dead-lettering if the old or the new
+    // policy does, with the stronger strategy, so that it applies while the limits change. Second,
+    // update the settings. Write the new labels last, so that the next attempt repairs a partial
+    // update.
     let mut both = options.clone();
     both.dead_letter = both.dead_letter.or_else(|| current.dead_letter.clone());
     let keeps = |(name, value): &(String, String)| {
@@ -181,7 +182,7 @@ async fn update_settings(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: Ne
     Ok(())
 }
 
-/// Reconciles an exchange with its policy, and returns whether it changed.
+/// Applies the matching policy to an exchange, and returns whether the exchange changed.
 pub(super) async fn reconcile_exchange(
     vhost: &Vhost,
     stored: &Policies,
@@ -204,8 +205,8 @@ pub(super) async fn reconcile_exchange(
         .map(|()| true)
 }
 
-/// Reconciles a whole virtual host. Returns how many queues and exchanges changed, and a warning
-/// for each partitioned queue that rejected its policy.
+/// Applies the policies to all queues and exchanges of a virtual host. Returns how many changed,
+/// and a warning for each partitioned queue that rejected its policy.
 pub(super) async fn reconcile_vhost(
     vhost: &Vhost,
 ) -> std::result::Result<(u64, Vec<String>), Vec<String>> {

@@ -19,7 +19,8 @@ pub(crate) fn priority(level: u8) -> u8 {
     level.min(64) + level.saturating_sub(64) / 3
 }
 
-/// Converts a queue's arguments. `has_current_format` means that the cluster has format version 6.
+/// Converts a queue's arguments to its settings and options. `has_current_format` means that the
+/// cluster has format version 6.
 pub(super) fn settings(
     arguments: &Arguments,
     has_current_format: bool,
@@ -30,8 +31,9 @@ pub(super) fn settings(
     let mut exchange = None;
     let mut key = None;
     let has_defaults = has_current_format && arguments.get("x-queue-type") == Some("quorum");
-    // AMQP requeues without backoff. Use the highest poison message limit too: a gateway loses a
-    // consumer session only when a node dies, and the message is not to blame for that.
+    // AMQP requeues without backoff. Also allow the most consumer deaths before a message counts as
+    // poison. A gateway loses a consumer session only when a node dies, which the message has not
+    // caused.
     new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
     new.default_subscription.max_deaths = Some(DEATHS_MAX);
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);
@@ -167,7 +169,8 @@ fn apply_extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOpt
     Ok(())
 }
 
-/// Resolves `header:NAME` or `property:NAME` to the name of its mirrored header.
+/// Resolves `header:NAME` or `property:NAME` to the Quorate header that holds a copy of that AMQP
+/// header or property.
 fn mirrored_header(one: Argument<'_>) -> Result<String> {
     match one.value.split_once(':').unwrap_or(("property", one.value)) {
         ("header", name) if !name.is_empty() => Ok(name.into()),

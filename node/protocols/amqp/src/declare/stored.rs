@@ -1,4 +1,5 @@
-//! The replicated policies of a namespace. They are one JSON array in its key-value store.
+//! The replicated policies of a namespace. They are stored as one JSON array in the namespace's
+//! key-value store.
 
 use quorate_client::{Client, KvEntry, Reason};
 use quorate_terms::routing::AMQP_POLICIES_KEY;
@@ -32,8 +33,8 @@ impl Vhost {
         Policies::new(parse(entry.as_ref())?).map_err(invalid_policies)
     }
 
-    /// Removes the policies with the names in `removed` and `added`, and then stores the policies
-    /// in `added`.
+    /// Removes the policies named in `removed`, and stores the policies in `added`. An added policy
+    /// replaces any existing one of the same name.
     pub(super) async fn store_policies(&self, removed: &[String], added: &[Policy]) -> Result {
         let mut attempts = 0;
         let added = added.iter().map(Policy::for_storage).collect::<Vec<_>>();
@@ -64,7 +65,7 @@ impl Vhost {
     }
 }
 
-/// The policies of the client's namespace, by name.
+/// The policies of the client's namespace, sorted by name.
 ///
 /// # Errors
 /// The policies cannot be read.

@@ -11,7 +11,7 @@ use super::policy::{Applied, Policies, Target};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 
 /// The label that records AMQP's `durable` flag. The flag has no effect, since everything is
-/// durable. Natively created objects lack this label.
+/// durable. Queues and exchanges created through Quorate's own API lack this label.
 pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
 /// The prefix of labels that record a policy's arguments.
 pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;
@@ -24,7 +24,7 @@ const CURRENT_FORMAT: u32 = 6;
 pub(crate) struct Vhost {
     pub(crate) name: String,
     pub(crate) client: Client,
-    /// The policies from the node's file.
+    /// The policies from this node's policy file, as opposed to the replicated ones.
     policies: Arc<Policies>,
     has_current_format: AtomicBool,
 }
@@ -62,8 +62,8 @@ impl Vhost {
         self.has_current_format.store(true, Ordering::Relaxed);
     }
 
-    /// A client for reading definitions without counts. Partition 0 has all definitions, so the
-    /// other partitions need not be available.
+    /// A client for reading queue and exchange definitions when message counts are not needed. It
+    /// asks only partition 0, which has all definitions, so the other partitions may be down.
     pub(crate) fn first_partition(&self) -> Client {
         if self.has_current_format() {
             self.client.partition(0)
@@ -72,7 +72,7 @@ impl Vhost {
         }
     }
 
-    /// The client for one partition, or for whole queues.
+    /// A client limited to `partition`, or a client for all partitions if that is `None`.
     pub(crate) fn client_of(&self, partition: Option<u32>) -> Client {
         partition.map_or_else(
             || self.client.clone(),
@@ -80,6 +80,7 @@ impl Vhost {
         )
     }
 
+    /// Converts the error in a cluster result to an AMQP exception.
     pub(crate) fn check<T>(&self, result: std::result::Result<T, Error>) -> Result<T> {
         result.map_err(|error| Exception::of(&error, &self.name))
     }
@@ -100,8 +101,8 @@ impl Vhost {
         }
     }
 
-    /// Finds the policy that applies. At equal priority, a stored policy wins over one from the
-    /// file.
+    /// Finds the policy that applies to a queue or exchange. At equal priority, a replicated policy
+    /// from `stored` wins over one from the node's policy file.
     pub(super) fn policy(&self, stored: &Policies, target: Target, name: &str) -> Option<Applied> {
         let is_here = |vhost: &str| namespace_of(vhost) == namespace_of(&self.name);
         let found = [(&*self.policies, false), (stored, true)]

@@ -111,8 +111,9 @@ impl Published {
         ))
     }
 
-    /// Builds the routing metadata. The routing key becomes the subject if it is a valid one. If it
-    /// is not, or the message has `CC` or `BCC` keys, all routing keys are stored in headers.
+    /// Builds the routing metadata. The routing key becomes the message's subject if it is valid as
+    /// a subject. If it is not valid, or the message has `CC` or `BCC` keys, all routing keys are
+    /// stored in headers.
     fn routing_meta(&self, headers: &FieldTable) -> Result<Meta> {
         let key = self.method.routing_key.as_str();
         let mut meta = Meta::default();
@@ -159,6 +160,7 @@ fn parse_expiration(text: &[u8]) -> Result<Duration> {
         .ok_or_else(|| PRECONDITION_FAILED.with(format!("invalid expiration '{text}'")))
 }
 
+/// Copies the [`MIRRORED`] properties and the AMQP headers to Quorate headers in `meta`.
 fn mirror_headers(
     meta: &mut Meta,
     properties: &Properties<'_>,

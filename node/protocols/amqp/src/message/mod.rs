@@ -1,7 +1,7 @@
 //! Translates between AMQP messages and Quorate's.
 //!
-//! The properties are stored as they arrived, in one header. What routing, filters and native
-//! consumers need is also mirrored into the message's own fields.
+//! The AMQP properties are stored as they arrived, in one header. Values that routing, filters and
+//! Quorate's own clients need are also copied ("mirrored") to the message's own fields and headers.
 
 mod inbound;
 mod outbound;

@@ -37,17 +37,18 @@ pub(crate) struct ConnectionState {
     pub(crate) vhost: Vhost,
     /// The cluster client that commits publishes; see [`crate::login::Logins::publisher`].
     pub(crate) publisher: Mutex<Client>,
-    /// The client's properties.
+    /// The properties that the AMQP client sent in its handshake, such as its capabilities.
     pub(crate) peer: FieldTable,
     pub(crate) outbox: Arc<Outbox>,
-    /// Exclusive queues, and whether each has to be renewed.
+    /// The connection's exclusive queues by name, and whether the gateway must renew each queue's
+    /// expiry.
     pub(crate) exclusive: Mutex<BTreeMap<String, bool>>,
     pub(crate) consumers: Arc<Semaphore>,
     pub(crate) transaction_bytes: Arc<Semaphore>,
     /// Cancelled once the connection stops reading requests.
     pub(crate) closing: CancellationToken,
-    /// Counts, by its reference count, the requests that are blocked behind earlier publishes. Each
-    /// such request holds a clone.
+    /// Each request that is blocked behind earlier publishes holds a clone. A reference count above
+    /// one therefore tells those publishes to stop waiting for unavailable partitions.
     hurried: Arc<()>,
     /// Why a channel closed the connection.
     pub(crate) failure: OnceLock<Exception>,
@@ -96,8 +97,9 @@ impl ConnectionState {
         Arc::clone(&self.hurried)
     }
 
-    /// Returns when a committed publish must stop waiting for a partition that is down or full. The
-    /// wait is backpressure on the publisher, and must not block other requests.
+    /// Returns when a committed publish must stop waiting for its messages to reach a partition
+    /// that is down or full. That wait slows the publisher down on purpose, but must not block
+    /// other requests.
     pub(crate) async fn wait_until_interrupted(self: Arc<Self>) {
         // Return at once for STOMP (an outbox with an encoder). Its single channel serves all
         // destinations, so waiting for one partition would block them all.
@@ -136,7 +138,8 @@ impl ConnectionState {
         self.queue_via(&self.vhost.client, name).await
     }
 
-    /// Like [`Self::queue`], with the counts of only the partitions that `client` reaches.
+    /// Like [`Self::queue`], but asks through `client`. If `client` is limited to one partition,
+    /// the queue's counts cover only that partition.
     pub(crate) async fn queue_via(&self, client: &Client, name: &str) -> Result<DeclaredQueue> {
         let mut queue = self.vhost.check(client.topology().queue(name).await)?;
         if queue

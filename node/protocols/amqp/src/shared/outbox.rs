@@ -18,8 +18,8 @@ struct Tuning {
     heartbeat: Duration,
 }
 
-/// Writes a channel's output in another protocol. [`ControlFlow::Break`] ends the connection after
-/// the bytes so far.
+/// Writes a channel's output in another protocol. If a method returns [`ControlFlow::Break`], the
+/// connection ends once the bytes appended so far are sent.
 pub trait Encoder: Send + Sync {
     /// Appends the other protocol's translation of an AMQP method, if it has one.
     fn put_method(&self, out: &mut Vec<u8>, method: &AMQPClass) -> ControlFlow<()>;

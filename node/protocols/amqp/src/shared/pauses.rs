@@ -26,7 +26,8 @@ struct Ticks {
 impl Ticks {
     fn record(&mut self, now: Instant) {
         if now - self.latest > PAUSE_MIN {
-            // What piled up during an earlier pause may still be unread.
+            // Merge this pause with one that has only just ended, since requests from the earlier
+            // pause may still be unread.
             let earlier = self
                 .pause
                 .filter(|(_, ended)| self.latest - *ended < PAUSE_MIN);

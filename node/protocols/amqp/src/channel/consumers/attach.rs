@@ -56,6 +56,7 @@ impl Consumers {
         Ok(tag)
     }
 
+    /// Attaches a consumer session to the queue, and returns its id in `sources`.
     pub(super) async fn attach(
         &mut self,
         queue: &str,
@@ -173,8 +174,9 @@ impl Consumers {
 
     /// Requeues everything that is unacknowledged.
     pub(crate) async fn close(&mut self) {
-        // Choose which `no-ack` deliveries count as sent. If only the channel is closing, all do,
-        // because the client still receives the buffered frames.
+        // Acknowledge the `no-ack` deliveries that count as sent. If the whole connection is
+        // closing, those are the ones that the socket writer has taken. If only the channel is
+        // closing, all count, because the client still receives the buffered frames.
         let written = if self.shared.closing.is_cancelled() {
             self.shared.outbox.taken_bytes()
         } else {
@@ -191,8 +193,8 @@ impl Consumers {
         let mut seen = BTreeSet::new();
         for held in std::mem::take(&mut self.unacked).into_values() {
             // A quorum queue counts a failed attempt for every unacknowledged delivery. Other
-            // queues count one only for the oldest, since the client probably had not started the
-            // rest.
+            // queues count a failed attempt only for the consumer's oldest delivery, since the
+            // client had probably not started to process the rest.
             match self.sources.get(&held.source).filter(|source| {
                 source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
             }) {
@@ -237,6 +239,7 @@ impl Consumers {
 }
 
 impl State {
+    /// The credit for a consumer's session, or `None` unless the state is `Consuming`.
     pub(super) fn credit(&self, global_prefetch: u16) -> Option<u32> {
         let Self::Consuming {
             no_ack, prefetch, ..
@@ -264,6 +267,7 @@ impl Source {
             .inspect(|credit| self.session.set_credit(*credit));
     }
 
+    /// Returns to the queue the prefetched messages that were not yet sent to the client.
     pub(super) fn release_untaken(&mut self) {
         while let Some(Ok(delivery)) = self.session.try_next() {
             delivery.settle_later(Outcome::release());

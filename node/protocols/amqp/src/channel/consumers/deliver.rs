@@ -18,7 +18,7 @@ use crate::message::{Outbound, to_outbound};
 use crate::method;
 use crate::shared::ConnectionState;
 
-/// Maximum deliveries to one consumer before the next gets a turn.
+/// Maximum deliveries to one consumer before the next consumer gets a turn.
 const DELIVERIES_PER_TURN: usize = 256;
 /// How often a consumer that holds deliveries checks whether its queue's policy has changed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,6 +38,8 @@ impl Consumers {
             && !self.shared.closing.is_cancelled()
     }
 
+    /// Whether the channel must wake when output is written to the socket, either to acknowledge
+    /// `no-ack` deliveries or to resume delivering.
     pub(crate) fn awaits_writer(&self, can_deliver: bool) -> bool {
         !self.unwritten.is_empty() || !can_deliver && !self.is_empty()
     }
@@ -65,7 +67,8 @@ impl Consumers {
         Poll::Pending
     }
 
-    /// Whether the channel's own prefetch is used up. As in RabbitMQ, `basic.get` does not count.
+    /// Whether the channel-wide prefetch limit is reached. As in RabbitMQ, messages from
+    /// `basic.get` do not count.
     fn is_at_prefetch(&self) -> bool {
         let held = || {
             self.sources
@@ -260,8 +263,9 @@ impl Consumers {
         }
         let is_full = self.is_at_prefetch();
         for source in self.sources.values_mut() {
-            // Each consumer has credit for the channel's whole prefetch. Messages leased beyond
-            // that limit are released to their queues.
+            // Each consumer has credit for the channel's whole prefetch, so together they can lease
+            // too many messages. Once the channel is full, withdraw the spare credit and release
+            // the excess messages to their queues.
             if is_full
                 && source.is_limited
                 && source.state.credit(self.global_prefetch) > Some(source.held)

@@ -1,4 +1,5 @@
-//! `basic.get`, implemented by giving a passive session credit for one more message.
+//! Implements `basic.get` by giving a consumer session credit for one more message. The session is
+//! passive: it neither prevents auto-deletion nor conflicts with an exclusive consumer.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use crate::exception::{PRECONDITION_FAILED, Result};
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// After this many checks for an in-flight delivery, `basic.get` reports the queue as empty.
 const CHECKS_MAX: usize = 200;
-/// How long `basic.get` waits for the whole queue's message count. After that, it uses only the
-/// partitions that respond.
+/// How long `basic.get` waits for the message count of the whole queue, which needs every
+/// partition. After that, it tries only the partitions that respond.
 const COUNT_WAIT: Duration = Duration::from_secs(2);
 /// How long to wait for the next partition to respond before treating the remaining ones as empty.
 const PARTITION_WAIT: Duration = Duration::from_secs(5);
@@ -62,8 +63,9 @@ impl Consumers {
     }
 
     /// Serves `basic.get` from a partitioned queue. Tries one partition at a time, since credit in
-    /// every partition would lease a message in each. If `counted` is `None`, a partition may be
-    /// down, so the fastest to respond is tried first.
+    /// every partition would lease a message in each. `counted` is the queue with its total message
+    /// count, or `None` if counting timed out. In that case a partition may be down, so the
+    /// partition that responds first is tried first.
     async fn get_from_any(
         &mut self,
         name: &str,
@@ -177,7 +179,8 @@ impl Source {
             if let Ok(next) = timeout(CHECK_INTERVAL, self.session.next()).await {
                 return Ok(next.transpose()?);
             }
-            // Stop if another consumer took the message, or it is not deliverable yet.
+            // Stop waiting if the cluster shows that this session has spare credit and no delivery
+            // in flight. Then another consumer took the message, or it is not deliverable yet.
             let all = vhost
                 .client_of(self.partition)
                 .subscriptions(&*self.queue)

@@ -1,8 +1,8 @@
 //! A channel's consumer sessions, and the deliveries that it holds.
 //!
 //! A session outlives its AMQP consumer while any of its deliveries are unacknowledged. `basic.get`
-//! uses separate, passive sessions. Deliveries are identified by tag, since positions repeat across
-//! partitions.
+//! uses separate sessions. Deliveries are identified by their AMQP delivery tag, since messages in
+//! different partitions can have the same position.
 
 mod attach;
 mod deliver;
@@ -52,11 +52,11 @@ struct Source {
     queue: Arc<str>,
     /// The partition that the session is limited to, if any. `basic.get` uses such sessions.
     partition: Option<u32>,
-    /// The session's name in listings.
+    /// The session's name in the cluster's list of consumers.
     name: String,
     state: State,
     rules: Consuming,
-    /// When `rules` were last refreshed, and the refresh in flight.
+    /// When the latest refresh of `rules` began, and its task until the result is applied.
     refresh: (Instant, Option<AbortOnDropHandle<Option<DeclaredQueue>>>),
     /// Whether the cluster drops the messages that this consumer rejects.
     discards: bool,

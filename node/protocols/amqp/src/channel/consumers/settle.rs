@@ -123,7 +123,8 @@ impl Consumers {
     }
 
     /// Adds the deferred acks and rejects to a transaction. Requeues are sent after the commit. A
-    /// crash in between is harmless, because it also requeues those messages.
+    /// crash between the commit and the requeues is harmless, because a crash requeues those
+    /// messages too.
     pub(crate) fn add_deferred(&self, transaction: Transaction) -> Transaction {
         self.deferred
             .values()
