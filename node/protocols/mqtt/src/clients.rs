@@ -14,10 +14,11 @@ use crate::fault::{Fault, Result};
 use crate::limits::CLUSTER_TIMEOUT;
 use crate::packet::Code;
 
-/// Maximum MQTT connections that share one cluster client. Each needs up to three of the client's
-/// 1,024 streams.
+/// Maximum MQTT connections that share one cluster client. A cluster client can have 1,024 gRPC
+/// streams open, and each MQTT connection needs up to three.
 const USERS_MAX: usize = 300;
-/// How many unused cluster clients are kept, for devices that connect only briefly.
+/// How many recently used cluster clients are kept open, so that devices that connect only briefly
+/// can reuse them.
 const RECENT_MAX: usize = 64;
 
 /// A namespace, and how to log in to it.
@@ -27,7 +28,8 @@ pub(crate) struct Login {
     pub(crate) credentials: Option<Credentials>,
 }
 
-/// A client, which uses one of the gateway's connections to the cluster.
+/// A cluster client, with the permit that counts it against the gateway's limit on cluster
+/// connections.
 pub(crate) struct Pooled {
     client: Client,
     _connection: OwnedSemaphorePermit,
@@ -50,7 +52,7 @@ pub(crate) struct Clients {
 #[derive(Default)]
 struct Pool {
     by_login: BTreeMap<Login, Vec<Weak<Pooled>>>,
-    /// When the map has this many logins, the unused ones are removed.
+    /// When `by_login` has this many entries, the logins without a live client are removed.
     sweep_at: usize,
     recent: VecDeque<Arc<Pooled>>,
 }
@@ -64,8 +66,8 @@ impl Clients {
         }
     }
 
-    /// Returns a cluster client for this login with streams to spare. Each clone of the `Arc`
-    /// counts as one user of the client.
+    /// Returns a cluster client for this login that has fewer than [`USERS_MAX`] users, and creates
+    /// one if needed. Each clone of the `Arc` counts as one user.
     pub(crate) fn get(&self, login: &Login) -> Result<Arc<Pooled>> {
         let mut pool = self.pool.lock();
         if pool.by_login.len() >= pool.sweep_at {

@@ -1,7 +1,8 @@
 //! Commits what a client sends, in order: its messages, and each step of a QoS 2 exchange.
 //!
-//! All waiting steps go into one transaction, and only one transaction is in flight. It is applied
-//! once even if the leader changes. It fails if another connection has taken the session.
+//! All waiting steps go into one transaction, and only one transaction is in flight. A transaction
+//! is applied once even if the leader changes. It fails if another connection has taken over the
+//! MQTT session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -29,14 +30,14 @@ const BLOCKED_RETRY: Duration = Duration::from_millis(500);
 /// Limits the bytes per second spent on retrying a blocked message. Each attempt is written to the
 /// Raft log, so a large message is retried less often.
 const BLOCKED_BYTES_PER_SECOND: u32 = 1 << 20;
-/// How long a blocked commit is retried. Meanwhile the reader may be paused, and cannot notice a
-/// dead client.
+/// How long a blocked commit is retried. The time is limited because the connection may stop
+/// reading meanwhile, and then cannot notice that the client is gone.
 const BLOCKED_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) enum Step {
     Publish(Box<Publication>),
-    /// A refused publish. It commits nothing, but its error must be sent in order with the other
-    /// acknowledgements.
+    /// A refused publish. It commits nothing, but is queued as a step so that its error is sent in
+    /// order with the other acknowledgements.
     Refuse {
         qos: u8,
         id: u16,

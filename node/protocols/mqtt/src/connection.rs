@@ -23,14 +23,16 @@ use crate::reader::{End, Reader};
 /// How long a connection keeps reading after another connection takes over its session, or after
 /// the node starts to stop. The client may have just sent messages and `DISCONNECT`.
 const LAST_READ: Duration = Duration::from_millis(20);
-/// An unanswered `CONNECT` of this age is dropped if its socket is closed, or if a retained message
-/// follows it, which could replace a newer one. A younger `CONNECT` is always served, because some
-/// clients publish and close without waiting for `CONNACK`.
+/// Once a `CONNECT` has been unanswered for this long, it is dropped if the client has closed the
+/// socket or has sent a retained message. Such a late retained message could replace a newer one. A
+/// younger `CONNECT` is always served, because some clients publish and close without waiting for
+/// `CONNACK`.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
-/// A `CONNECT` that follows its TCP handshake by more than this may have been delayed, so it counts
-/// as sent at the handshake. The client may have given up and connected elsewhere since then.
+/// If a `CONNECT` is read more than this long after the TCP handshake, it is dated at the
+/// handshake. It may have been delayed while the client gave up and connected elsewhere, and must
+/// then not count as the client's newest connection.
 const CONNECT_DELAY_MAX: Duration = Duration::from_millis(250);
-/// How long the writer keeps its buffers without output.
+/// After this long without output, the writer frees its buffers.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
 
 pub(crate) async fn serve(
@@ -95,7 +97,8 @@ async fn open(
         false => read_at,
     };
     let abandoned = async {
-        // A timer would miss the first poll even if it is already due.
+        // Skip the timer if the time has passed. Even an expired timer may be pending on its first
+        // poll, which would let the handshake start.
         if backlog_wait < ABANDONED_AFTER {
             sleep_until(read_at + (ABANDONED_AFTER - backlog_wait)).await;
         }
@@ -171,8 +174,8 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
         () = wait_until_broken(&output.outbox) => End::Lost,
     };
     match timeout(CLUSTER_TIMEOUT, working).await {
-        // A message refused for lack of space does not turn a normal disconnect into an abnormal
-        // one.
+        // Keep the original reason for the end. If the client's last messages are refused for lack
+        // of space, a normal disconnect still counts as normal.
         Ok(Err(fault)) if fault.code == Code::QUOTA_EXCEEDED => {
             tracing::info!(reason = ?fault.text, "an MQTT client has left before its messages fit");
             end

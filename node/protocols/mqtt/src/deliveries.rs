@@ -20,10 +20,10 @@ use crate::message::View;
 use crate::output::Output;
 use crate::packet::{Ack, Code, Options, Outgoing, Properties, Property, Version};
 
-/// Maximum deliveries before the connection does something else.
+/// Maximum deliveries in a row, before the connection's other work gets a turn.
 const DELIVERIES_PER_TURN: usize = 256;
-/// The key in `sources` of the session's own queue. It cannot collide, since no topic filter is
-/// empty.
+/// The key for the session's own queue in `Deliveries::sources`. The other keys are topic filters,
+/// which are never empty.
 const OWN: &str = "";
 
 pub(crate) struct Subscription {
@@ -37,13 +37,14 @@ pub(crate) struct Subscription {
 
 struct Source {
     consumer: Consumer<Bytes, Raw>,
-    /// Keeps a pooled cluster client in use, which reserves a stream for this consumer.
+    /// Counts this consumer as a user of the pooled cluster client, so that one of the client's
+    /// gRPC streams is reserved for it.
     _client: Option<Arc<Pooled>>,
 }
 
 /// The state of an unacknowledged delivery, which occupies a packet id.
 enum Flight {
-    /// Waits for `PUBACK` or `PUBREC`, as its QoS says.
+    /// Sent with this QoS. Waits for `PUBACK` at QoS 1, or `PUBREC` at QoS 2.
     Sent(u8, Box<Delivery<Bytes>>),
     /// Its `PUBREC` or `PUBCOMP` is being committed.
     Committing,
@@ -60,9 +61,9 @@ impl Flight {
     }
 }
 
-/// Progress in storing the positions of QoS 2 messages before they are sent. The positions let the
-/// next connection release a message's packet id, if this node crashes and the message leaves the
-/// queue.
+/// Progress in storing the positions of QoS 2 messages before they are sent. This node may crash
+/// after sending a message, and the message may then leave the queue. The stored position lets the
+/// next connection still send `PUBREL`, so that the client frees the packet id.
 enum WriteAhead {
     /// The first blocked message cannot be sent until its position is stored.
     Needed,
@@ -98,24 +99,25 @@ pub(crate) struct Deliveries {
     output: Output,
     memory: Arc<Memory>,
     client_id: Bytes,
-    /// The client's Receive Maximum.
+    /// The most unacknowledged messages that the client accepts (its Receive Maximum).
     window: usize,
     /// The session's subscriptions, by topic filter.
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
-    /// The consumers that supply messages, by shared subscription filter or [`OWN`]. They are
-    /// polled round-robin, starting with the first.
+    /// The consumers that supply messages. Each is keyed by the filter of its shared subscription,
+    /// or by [`OWN`] for the session's own queue. They are polled round-robin.
     sources: Vec<(String, Source)>,
     flights: BTreeMap<u16, Flight>,
     /// Messages that cannot be sent yet, with their sources. The first message is waiting for a
     /// free packet id, or for its position to be stored.
     blocked: VecDeque<(String, Delivery<Bytes>)>,
     last_shared_id: u16,
-    /// Whether the session's queue has had messages since the last check.
+    /// Whether the session's queue has had messages since the last call of
+    /// [`Self::detach_own_if_unused`].
     is_used: bool,
     /// The highest position of the session's queue that this connection has handled.
     last_position: u64,
-    /// Set if the session is new or was idle, so that no earlier connection can have sent the next
-    /// messages.
+    /// Whether the next messages cannot have been sent by an earlier connection. That is known if
+    /// the session is new, or once its queue has been idle.
     pub(crate) is_caught_up: bool,
     /// The positions of the QoS 2 messages that earlier connections may have sent. A position is
     /// kept until its message is sent again or its packet id is free.
@@ -150,7 +152,7 @@ impl Deliveries {
         }
     }
 
-    /// Consumes the session's queue, unless it does so already.
+    /// Attaches a consumer to the session's own queue, unless one is already attached.
     pub(crate) async fn attach_own(&mut self, client: &Client, queue: &str) -> Result {
         self.is_used = true;
         if !self.consumes_own() {
@@ -178,7 +180,7 @@ impl Deliveries {
         }
     }
 
-    /// Consumes the queue of a shared subscription, unless it does so already.
+    /// Attaches a consumer to the queue of a shared subscription, unless one is already attached.
     pub(crate) async fn attach_shared(
         &mut self,
         client: Arc<Pooled>,
@@ -243,12 +245,14 @@ impl Deliveries {
         futures::future::join_all(detaches).await;
     }
 
+    /// Whether the output buffer has room for more deliveries.
     pub(crate) fn has_space(&self) -> bool {
         self.output.outbox.backlog() < OUTBOX_BYTES
     }
 
-    /// Sends the messages that are ready, and completes once it has handled any. If it returns
-    /// positions, the caller must store them and then call [`Self::finish_write_ahead`].
+    /// Sends the messages that are ready. Returns `Ready` once it has handled a message, or needs
+    /// the positions of QoS 2 messages stored first. In the second case it returns the positions,
+    /// and the caller must store them and then call [`Self::finish_write_ahead`].
     pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
@@ -276,8 +280,8 @@ impl Deliveries {
         }
     }
 
-    /// Collects the messages that can be sent next, so that one commit covers them all. Returns
-    /// the new [`crate::exchanges::Exchanges::unreceived`].
+    /// Collects the messages that can be sent next, so that one commit stores the positions of all
+    /// the QoS 2 messages among them. Returns the new [`crate::exchanges::Exchanges::unreceived`].
     fn begin_write_ahead(&mut self, cx: &mut Context<'_>) -> Result<BTreeSet<u64>> {
         let count_max = DELIVERIES_PER_TURN.min(self.window.saturating_sub(self.flights.len()));
         while self.blocked.len() < count_max
@@ -341,8 +345,8 @@ impl Deliveries {
         }
         let view = View(&delivery);
         let wanted = self.first_matching_topic(source, &view);
-        // The client may already have a redelivered message. Resend it at QoS 0 only if it was
-        // published at QoS 1.
+        // The client may already have a redelivered message, and a copy at QoS 0 would be a
+        // duplicate. Only a message published at QoS 1 allows duplicates.
         let may_send = |it: &Wanted| it.qos > 0 || !delivery.redelivered || view.qos() == 1;
         let (wanted, topic) = match wanted {
             Some(found) if may_send(&found.0) => found,
@@ -405,7 +409,7 @@ impl Deliveries {
             properties: &properties,
             payload: &delivery.value,
         };
-        // MQTT discards a message that exceeds the client's Maximum Packet Size.
+        // MQTT requires discarding a message that exceeds the client's Maximum Packet Size.
         let mut fits = true;
         let end = (self.output).write(|encoder, out| fits = encoder.publish(out, &message));
         if end == u64::MAX {
@@ -486,9 +490,9 @@ impl Deliveries {
         withheld.any(|it| (view.topics()).any(|topic| topics::matches(&it.topics, &topic)))
     }
 
-    /// Releases the packet ids of QoS 2 messages before `position` that an earlier connection sent,
-    /// but that are no longer in the queue. Otherwise the client would mistake a later message with
-    /// the same id for a duplicate.
+    /// Sends `PUBREL` for the QoS 2 messages before `position` that an earlier connection may have
+    /// sent, but that are no longer in the queue. Otherwise the client would keep their packet ids,
+    /// and mistake a later message with the same id for a duplicate.
     fn release_orphaned_ids(&mut self, position: u64) {
         let missing = self.unreceived.range(..position).copied().map(packet_id);
         for id in Vec::from_iter(missing) {

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use prost::Message as _;
 
-/// The number of packet ids for the session's own queue. A message's id derives from its position,
-/// so a later connection resends it with the same id. Higher ids are for shared subscriptions.
+/// Packet ids from 1 to this value are for messages from the session's own queue. A message's id
+/// derives from its position, so a later connection resends it with the same id. Higher ids are for
+/// shared subscriptions.
 pub(crate) const OWN_IDS: u16 = 32_768;
 
 pub(crate) fn packet_id(position: u64) -> u16 {
@@ -24,8 +25,8 @@ pub(crate) struct Exchanges {
     pub(crate) unreceived: BTreeSet<u64>,
 }
 
-/// The stored form of the QoS 2 state, with consecutive ids as ranges of first and last. The
-/// protobuf tags must never change.
+/// The stored form of the QoS 2 state. Each range of consecutive packet ids is stored as its first
+/// and last id. The protobuf tags must never change.
 #[derive(prost::Message)]
 struct Row {
     #[prost(uint32, repeated, tag = "1")]

@@ -38,8 +38,9 @@ impl Fault {
     }
 }
 
-/// Maps a cluster error to a reason code. A refusal gets a code that is valid in every
-/// acknowledgement. If the cluster did not answer, the code is `SERVER_BUSY`.
+/// Maps a cluster error to an MQTT reason code. If the cluster refused the request, the code is one
+/// that MQTT allows in every kind of acknowledgement. If the cluster did not answer, the code is
+/// `SERVER_BUSY`.
 impl From<&Error> for Fault {
     fn from(error: &Error) -> Self {
         let Error::Refused(refusal) = error else {

@@ -2,7 +2,8 @@
 //! survive a change of leader. See `docs/mqtt-stomp.md` and `docs/adr/034-mqtt.md`.
 //!
 //! Each connection reads packets (`reader`), commits what the client sends (`committer`), and
-//! delivers from its session's queues (`deliveries`). The leader keeps the session itself.
+//! delivers from its session's queues (`deliveries`). The MQTT session is managed by the leader,
+//! not by the gateway.
 
 mod clients;
 mod committer;
@@ -66,7 +67,8 @@ struct GatewayState {
 }
 
 impl Gateway {
-    /// `builder` says how to reach the cluster. The gateway adds each connection's credentials.
+    /// Creates a gateway. `builder` says how to reach the cluster, and the gateway adds each
+    /// connection's credentials.
     pub fn new(
         config: Config,
         random: Arc<dyn Random>,
@@ -98,7 +100,8 @@ impl Gateway {
         self.admission.admit(io, refusal, serve);
     }
 
-    /// Stores what was received, and closes all connections. The caller sets the deadline.
+    /// Stores the publishes already received, and closes all connections. The caller must apply a
+    /// timeout.
     pub async fn stop(&self) {
         self.state.stopping.cancel();
         self.admission.wait().await;

@@ -1,5 +1,5 @@
-//! Translates between MQTT's messages and Quorate's. User properties are headers, and the rest is
-//! in headers that start with `mqtt-`.
+//! Translates between MQTT's messages and Quorate's. User properties become headers of the same
+//! name. Most other MQTT fields are stored in headers that start with `mqtt-`.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -156,8 +156,8 @@ impl View<'_> {
         self.0.meta.header(CLIENT) == Some(client_id)
     }
 
-    /// Whether the message expired at least a second ago. The grace period lets a message with a
-    /// tiny TTL be delivered.
+    /// Whether the message expired at least a second ago. Without this grace period, a message with
+    /// a very short TTL could never be delivered.
     pub(crate) fn has_expired(&self) -> bool {
         // A delay postpones the expiry, so a delayed message is not checked here.
         let is_delayed = self.0.meta.delay.is_some() || self.0.meta.deliver_at.is_some();

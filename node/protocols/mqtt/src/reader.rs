@@ -93,8 +93,9 @@ impl Reader {
         Ok(self.take(header.remaining))
     }
 
-    /// Passes packets to the session until the connection ends. Pings are answered here, so that
-    /// the client does not mistake a wait for the cluster for a dead connection.
+    /// Passes packets to the session until the connection ends. Pings are answered here, because
+    /// the session may be waiting for the cluster. Without an answer, the client would consider the
+    /// connection dead.
     pub(crate) async fn forward(
         &mut self,
         session: mpsc::UnboundedSender<Box<Inbound>>,
@@ -146,8 +147,9 @@ impl Reader {
         }
     }
 
-    /// Returns when the client has closed the connection, or has sent a retained message. Its
-    /// packets can still be read. Looks no further than one read buffer. Cancel safe.
+    /// Returns when the client has closed the connection, or has sent a retained message. Only
+    /// buffers the input, so the packets can still be read afterwards. Stops looking once the read
+    /// buffer is full. Cancel safe.
     pub(crate) async fn wait_for_close_or_retained(&mut self) {
         while !self.has_retained_publish() {
             if self.buffer.len() >= READ_BYTES_MAX {
@@ -230,8 +232,8 @@ impl Reader {
         }
     }
 
-    /// Discards input until the client stops sending. Closing a socket with unread bytes would
-    /// discard the last packets for the client.
+    /// Discards input until the client stops sending. Closing a socket with unread bytes resets the
+    /// connection, and the client could lose the last packets sent to it.
     pub(crate) async fn discard(&mut self) {
         self.silence_max = Duration::from_millis(500);
         self.buffer = BytesMut::new();

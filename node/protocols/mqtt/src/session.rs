@@ -27,7 +27,8 @@ use crate::stored::StoredSession;
 /// A session detaches the consumer of its queue after this long without messages.
 const IDLE_CHECK: Duration = Duration::from_secs(10);
 
-/// The delay before copying more retained messages to the session's queue, once it has drained.
+/// The delay between requests to copy more retained messages to the session's queue. A longer delay
+/// follows a request that copied nothing.
 const COPY_INTERVAL: Duration = Duration::from_millis(10);
 /// How often a shared subscription retries attaching its consumer while the consumer quota is
 /// reached.
@@ -48,7 +49,7 @@ pub(crate) struct Session {
     /// The filters whose retained messages are still being copied to the session's queue, in
     /// round-robin order.
     pub(crate) uncopied: VecDeque<String>,
-    /// Whether a shared subscription may lack its consumer.
+    /// Whether a consumer may still have to be attached for some shared subscription.
     pub(crate) has_unattached: bool,
 }
 
@@ -82,8 +83,8 @@ impl Session {
                 () = self.stored.needs_consumer.notified() => {
                     let queue = client_queue(self.stored.calls.client_id());
                     match Box::pin(self.deliveries.attach_own(&self.stored.client, &queue)).await {
-                        // At the consumer quota, the messages stay queued, and the leader notifies
-                        // this session again.
+                        // If the consumer quota is reached, the messages stay queued, and the
+                        // leader notifies this session again.
                         Err(fault) if fault.code == Code::QUOTA_EXCEEDED => {}
                         attached => attached?,
                     }

@@ -28,7 +28,8 @@ pub(crate) struct StoredSession {
 }
 
 impl StoredSession {
-    /// The key whose version fences the connection's transactions.
+    /// The session's KV key. The connection's transactions require a specific version of this key,
+    /// so they fail once another connection takes over the session.
     pub(crate) fn key(&self) -> String {
         format!("{SESSION_PREFIX}{}", self.calls.client_id())
     }
@@ -54,15 +55,15 @@ impl StoredSession {
 
     /// Fetches the current version of the session's KV key, which a failed call may have changed.
     pub(crate) async fn version(&self) -> Result<u64> {
-        // Unsubscribing from no filter changes nothing, but fails unless this connection still owns
-        // the session.
+        // Unsubscribing from the empty filter changes nothing, and returns the version. The call
+        // fails unless this connection still owns the session.
         Ok(self.calls.unsubscribe("").await?)
     }
 
     /// Releases the session. If this fails, the leader treats the connection as lost.
     pub(crate) async fn close(&self, discard_will: bool, expiry_seconds: Option<u32>) {
-        // Retry a normal disconnect through an outage, so that the leader does not publish the
-        // will.
+        // After a normal disconnect, keep retrying while the cluster is unavailable. Otherwise the
+        // leader would treat the connection as lost, and publish its will.
         for _ in 0..if discard_will { CLOSE_ATTEMPTS } else { 1 } {
             match self.calls.close(discard_will, expiry_seconds).await {
                 Ok(()) | Err(Error::Refused(_)) => return,

@@ -62,8 +62,8 @@ impl Session {
             let text = format!("a session may have {SHARED_MAX} shared subscriptions");
             return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
         }
-        // Limit shared subscriptions to QoS 1. If this member leaves, its unacknowledged messages
-        // go to another member, and QoS 2 forbids such a handover.
+        // Limit shared subscriptions to QoS 1. If this client leaves, its unacknowledged messages
+        // go to another client of the subscription, and QoS 2 forbids such a handover.
         let options = options.with_qos_at_most(if is_shared { 1 } else { 2 });
         let subscription = mqtt::Subscription {
             filter: text.clone(),
@@ -106,7 +106,7 @@ impl Session {
         Ok(copied != Copied::Nothing)
     }
 
-    /// Starts to deliver for a stored subscription.
+    /// Activates on this connection a subscription that the cluster has already stored.
     pub(crate) fn add(&mut self, stored: mqtt::Subscription) -> Result {
         let filter = parse_filter(&stored.filter)?;
         let subscription = Subscription {

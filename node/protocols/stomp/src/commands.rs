@@ -208,7 +208,8 @@ impl Commands {
 }
 
 fn publish_method(destination: Destination) -> basic::Publish {
-    // Publish to a queue as `mandatory`, so that no receipt confirms a message for a missing queue.
+    // Publish to a queue as `mandatory`. If the queue does not exist, the client then gets an error
+    // instead of a receipt.
     let (exchange, routing_key, mandatory) = match destination {
         Destination::Queue(name) | Destination::Existing(name) => ("".into(), name, true),
         Destination::Reply(name) => ("".into(), name, false),

@@ -115,7 +115,8 @@ async fn open(
     Ok((session, ended))
 }
 
-/// How often the client sends something, and how often it expects something. Zero means never.
+/// Parses the `heart-beat` header into the intervals at which the client sends heartbeats and
+/// expects to receive them. Zero means no heartbeats.
 fn parse_heartbeats(head: &Head) -> Result<[Duration; 2]> {
     let parse = |text: &str| match text.trim().parse::<u32>().ok()? {
         0 => Some(Duration::ZERO),

@@ -14,7 +14,8 @@ pub(crate) enum Destination {
     Queue(ShortString),
     /// `/amq/queue/NAME`, which must exist.
     Existing(ShortString),
-    /// `/reply-queue/NAME`, whose client may be gone.
+    /// `/reply-queue/NAME`. The queue may no longer exist, since it is deleted when the requesting
+    /// client disconnects.
     Reply(ShortString),
     /// `/exchange/NAME/KEY` or `/topic/KEY`.
     Exchange { name: ShortString, key: ShortString },
@@ -60,7 +61,7 @@ pub(crate) fn format(exchange: &str, key: &str) -> String {
     }
 }
 
-/// Checks that a header's text fits a field of AMQP.
+/// Converts a header's text to an AMQP short string. Fails if the text exceeds 255 bytes.
 pub(crate) fn to_short_string(header: &str, text: &str) -> Result<ShortString, Error> {
     match text.len() <= 255 {
         true => Ok(text.into()),

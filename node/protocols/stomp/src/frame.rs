@@ -47,7 +47,8 @@ pub struct Head {
     pub bytes: usize,
 }
 
-/// Finds the end of a frame's head, without reading any byte twice.
+/// Parses a frame's head as it arrives. Remembers how far it has searched for the end of the head,
+/// so that it scans each byte only once.
 #[derive(Default)]
 pub struct HeadParser {
     scanned: usize,
@@ -194,8 +195,8 @@ impl<'a> Writer<'a> {
         self.out.push(b'\n');
     }
 
-    /// Writes a header name or value with escapes. STOMP 1.0 defines no escapes. Even there,
-    /// newlines and colons in names are escaped, because they would break the header.
+    /// Writes a header name or value with escapes. STOMP 1.0 defines no escapes, but even in that
+    /// version, any newline and any colon in a name is escaped, because it would break the header.
     fn put_escaped(&mut self, text: &[u8], is_name: bool) {
         let has_escapes = self.version > Version::V10;
         for byte in text {

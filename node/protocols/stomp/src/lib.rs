@@ -24,7 +24,8 @@ use quorate_client::{BoxedIo, ClientBuilder, Random};
 pub struct Gateway(quorate_amqp::Gateway);
 
 impl Gateway {
-    /// `builder` says how to reach the cluster. The gateway adds each connection's credentials.
+    /// Creates a gateway. `builder` says how to reach the cluster, and the gateway adds each
+    /// connection's credentials.
     pub fn new(
         mut config: Config,
         random: Arc<dyn Random>,
@@ -46,8 +47,8 @@ impl Gateway {
         self.0.serve_with(io, refusal, connection::serve);
     }
 
-    /// Stores what was received, requeues unacknowledged messages, and closes all connections. The
-    /// caller sets the deadline.
+    /// Stores the messages already received, requeues unacknowledged messages, and closes all
+    /// connections. The caller must apply a timeout.
     pub async fn stop(&self) {
         self.0.stop().await;
     }

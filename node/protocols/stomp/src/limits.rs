@@ -1,4 +1,4 @@
-//! The gateway's limits. It also has those of [`quorate_amqp::limits`].
+//! The STOMP gateway's limits. The limits in [`quorate_amqp::limits`] apply too.
 
 use std::time::Duration;
 
@@ -16,5 +16,6 @@ pub const TRANSACTIONS_MAX: usize = 64;
 pub const DECLARED_MAX: usize = 1024;
 /// The shortest heartbeat interval.
 pub const HEARTBEAT_MIN: Duration = Duration::from_secs(1);
-/// How long a temporary queue outlives the node that had its subscription.
+/// How long a subscription's temporary queue remains after the node that served the subscription
+/// has died.
 pub const TEMPORARY_EXPIRY: Duration = quorate_amqp::limits::EXCLUSIVE_EXPIRY;

@@ -42,10 +42,12 @@ pub(crate) enum AckMode {
 
 /// A client frame that is waiting for a response from the AMQP channel.
 pub(crate) enum Pending {
-    /// A `SEND` that awaits the confirmation with this number, and its receipt id.
+    /// A `SEND` that awaits its publisher confirm. Holds the confirm's sequence number and the
+    /// receipt id.
     Publish(u64, String),
-    /// A frame other than a confirmed `SEND`. The gateway follows the frame's requests with a
-    /// `channel.flow`, and the frame is complete when the channel answers that.
+    /// A frame that gets no publisher confirm. After the frame's own AMQP requests, the gateway
+    /// sends a `channel.flow` as a marker. The channel answers in order, so `flow-ok` means that
+    /// the frame is complete.
     Frame {
         receipt: Option<String>,
         /// The subscription that this frame ends. It is removed once its last message has been

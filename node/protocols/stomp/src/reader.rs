@@ -51,7 +51,7 @@ impl Reader {
         }
     }
 
-    /// Reads the end of a frame that needs no body.
+    /// Reads the rest of a frame other than `SEND`, and discards any body.
     pub(crate) async fn skip_body(&mut self, head: &Head) -> Result {
         let length = match head.number("content-length")? {
             Some(length) => Some(length),
@@ -179,8 +179,8 @@ impl Reader {
         }
     }
 
-    /// Discards input until the client stops sending. Closing a socket with unread bytes would
-    /// discard the last frames for the client.
+    /// Discards input until the client stops sending. Closing a socket with unread bytes resets the
+    /// connection, and the client could lose the last frames sent to it.
     pub(crate) async fn discard(&mut self) {
         self.silence_max = Duration::from_millis(500);
         self.buffer = BytesMut::new();

@@ -1,4 +1,4 @@
-//! Subscriptions, and the queues that they and `SEND` declare.
+//! Handles subscriptions, and declares the queues that `SUBSCRIBE` and `SEND` frames need.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::frame::Head;
 use crate::limits::TEMPORARY_EXPIRY;
 use crate::output::{AckMode, Subscriber};
 
-/// The headers that become arguments of a queue. A `SUBSCRIBE` may add Quorate's own.
+/// The headers that become arguments of a queue. On a `SUBSCRIBE`, headers that start with
+/// `x-quorate-` do too.
 const QUEUE_ARGUMENTS: [&str; 11] = [
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
@@ -33,7 +34,7 @@ const QUEUE_ARGUMENTS: [&str; 11] = [
 
 #[derive(Default)]
 pub(crate) struct Subscriptions {
-    /// The open subscriptions, by id, or by destination if they have none.
+    /// The open subscriptions by id. A subscription without an id is keyed by its destination.
     open: BTreeMap<String, Subscription>,
     /// The queue for each `/temp-queue/NAME`.
     temporary: BTreeMap<String, String>,
@@ -42,7 +43,7 @@ pub(crate) struct Subscriptions {
 
 struct Subscription {
     number: u64,
-    /// The queue that the subscription has bound to an exchange.
+    /// For a subscription to an exchange, the queue that was declared and bound for it.
     own_queue: Option<ShortString>,
 }
 

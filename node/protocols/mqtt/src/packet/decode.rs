@@ -47,7 +47,7 @@ impl FixedHeader {
     /// Parses the header at the start of `input`; `None` if it is incomplete.
     ///
     /// # Errors
-    /// Its length is malformed, or more than this kind of packet may have.
+    /// The packet's length is malformed, or exceeds the limit for its packet type.
     pub fn parse(input: &[u8]) -> Result<Option<Self>> {
         let Some((first, rest)) = input.split_first() else {
             return Ok(None);
@@ -84,8 +84,8 @@ impl FixedHeader {
     }
 }
 
-/// Decodes the rest of a `CONNECT`. Also returns the protocol version for the `CONNACK`, even if
-/// decoding fails.
+/// Decodes a `CONNECT` from the bytes after its fixed header. Also returns the protocol version for
+/// the `CONNACK`, even if decoding fails.
 pub fn decode_connect(body: Bytes) -> (Version, Result<Connect>) {
     let mut fields = Fields(body);
     let name = fields.binary().unwrap_or_default();
@@ -144,10 +144,10 @@ fn read_connect(mut fields: Fields, version: Version) -> Result<Connect> {
     Ok(connect)
 }
 
-/// Decodes the rest of a packet that follows `CONNECT`.
+/// Decodes any packet but the initial `CONNECT`, from the bytes after its fixed header.
 ///
 /// # Errors
-/// It is malformed, or a client must not send it.
+/// The packet is malformed, or is one that a client must not send.
 pub fn decode(header: FixedHeader, body: Bytes, version: Version) -> Result<Packet> {
     let mut fields = Fields(body);
     let acks = [Ack::Accepted, Ack::Received, Ack::Released, Ack::Completed];

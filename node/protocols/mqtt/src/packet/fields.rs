@@ -62,7 +62,8 @@ fn truncated() -> Fault {
     Fault::malformed("a packet is shorter than its fields")
 }
 
-/// The bytes as a string, if every MQTT client accepts it.
+/// The bytes as a string, or `None` if an MQTT client might reject them: they are not UTF-8, are
+/// too long, or contain a disallowed character.
 pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
     let text = str::from_utf8(bytes).ok()?;
     (text.len() <= u16::MAX.into() && !text.contains(is_disallowed)).then_some(text)

@@ -78,7 +78,8 @@ pub struct Publish {
     pub(crate) payload: Bytes,
 }
 
-/// The packets that follow a `PUBLISH`, by their first byte.
+/// The packets that acknowledge a `PUBLISH` or continue its QoS 2 handshake. Each value is the
+/// packet's first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ack {
     /// `PUBACK`
@@ -122,7 +123,7 @@ impl Options {
     }
 }
 
-/// A packet that follows `CONNECT`.
+/// A packet that a client sends after `CONNECT`.
 #[derive(Debug)]
 pub enum Packet {
     /// `PUBLISH`

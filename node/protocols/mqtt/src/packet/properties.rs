@@ -77,7 +77,8 @@ pub struct Properties {
 }
 
 impl Properties {
-    /// Reads the properties with their length. Every packet may have user properties.
+    /// Reads a length-prefixed list of properties. Accepts only user properties and the properties
+    /// in `allowed`.
     pub(super) fn read(packet: &mut Fields, allowed: &[Property]) -> Result<Self> {
         let length = packet.variable()? as usize;
         let fields = Fields(packet.take(length)?);
@@ -164,7 +165,7 @@ impl Properties {
         }
     }
 
-    /// The properties without their length.
+    /// Encodes the properties, without the length prefix.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for (property, value) in &self.numbers {
