@@ -222,7 +222,7 @@ impl Share {
     }
 
     /// Whether this owner holds at least as many bytes as the budget has free.
-    fn holds_most(&self) -> bool {
+    fn holds_as_much_as_is_free(&self) -> bool {
         let state = self.budget.0.lock();
         let held = state.held.get(&self.owner).copied().unwrap_or(0);
         held >= state.total.saturating_sub(state.used)

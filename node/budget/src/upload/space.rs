@@ -158,7 +158,7 @@ impl UploadShare {
         let Space {
             small, short, long, ..
         } = &*self.space;
-        self.current_disk_share().holds_most()
+        self.current_disk_share().holds_as_much_as_is_free()
             || [small, short, long]
                 .iter()
                 .any(|it| self.share_of(it).is_contended())

@@ -114,7 +114,7 @@ impl Exception {
     }
 
     /// Builds the `channel.close` that reports this error, or `connection.close` if `channel` is 0.
-    pub(crate) fn close(&self, channel: u16) -> AMQPClass {
+    pub(crate) fn close_method(&self, channel: u16) -> AMQPClass {
         let reply_code = self.code.0;
         let reply_text = short_string(&self.to_string());
         let (class_id, method_id) = self.cause.unwrap_or_default();

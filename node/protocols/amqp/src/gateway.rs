@@ -74,7 +74,7 @@ impl Gateway {
     pub fn serve(&self, io: BoxedIo) {
         let refusal = |why: Exception| {
             let mut out = Vec::new();
-            frame::put_method(&mut out, 0, &why.close(0));
+            frame::put_method(&mut out, 0, &why.close_method(0));
             out
         };
         self.serve_with(io, refusal, |host, io| connection::serve(host.0, io));

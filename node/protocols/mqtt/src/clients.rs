@@ -101,7 +101,7 @@ impl Clients {
 
     /// Caches a client whose login succeeded, so that the next connection reuses its producer
     /// session.
-    pub(crate) fn keep(&self, client: &Arc<Pooled>) {
+    pub(crate) fn cache(&self, client: &Arc<Pooled>) {
         let recent = &mut self.pool.lock().recent;
         recent.retain(|other| !Arc::ptr_eq(other, client));
         recent.push_front(Arc::clone(client));

@@ -165,7 +165,7 @@ impl Committer {
     pub(crate) async fn next(&mut self) -> Result<Vec<Done>> {
         loop {
             if self.in_flight.is_none() && !self.waiting.is_empty() {
-                self.in_flight = Some(self.start());
+                self.in_flight = Some(self.start_commit());
             }
             let Some(in_flight) = &mut self.in_flight else {
                 self.waiting.shrink_to(4);
@@ -235,10 +235,10 @@ impl Committer {
         Ok(())
     }
 
-    fn start(&mut self) -> BoxFuture<'static, Attempt> {
-        let mut batch = self.next_batch();
+    fn start_commit(&mut self) -> BoxFuture<'static, Attempt> {
+        let mut batch = self.take_next_batch();
         let mut exchanges = self.exchanges.clone();
-        let (transaction, published) = self.transaction(&mut batch, &mut exchanges);
+        let (transaction, published) = self.build_transaction(&mut batch, &mut exchanges);
         let pause = std::mem::take(&mut self.pause);
         Box::pin(async move {
             let Some(transaction) = transaction else {
@@ -261,7 +261,7 @@ impl Committer {
         })
     }
 
-    fn next_batch(&mut self) -> Vec<Done> {
+    fn take_next_batch(&mut self) -> Vec<Done> {
         let mut bytes = 0;
         // Reserve one part of the transaction for the KV key that stores the QoS 2 state.
         let mut parts = 1;
@@ -286,7 +286,7 @@ impl Committer {
     /// Applies a batch to the QoS 2 state in `exchanges`. Returns the transaction to commit, or
     /// `None` if nothing must be stored. Also returns the index in `batch` of each published
     /// message.
-    fn transaction(
+    fn build_transaction(
         &self,
         batch: &mut [Done],
         exchanges: &mut Exchanges,

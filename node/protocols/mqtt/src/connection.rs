@@ -156,7 +156,7 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
     let interrupted = async {
         let fault = gateway
             .stopping
-            .run_until_cancelled(stored.keep(hold))
+            .run_until_cancelled(stored.keep_ownership(hold))
             .await;
         sleep(LAST_READ).await;
         fault.unwrap_or_else(|| Fault::new(Code::SERVER_SHUTTING_DOWN, "the node is shutting down"))

@@ -75,7 +75,7 @@ enum WriteAhead {
 impl WriteAhead {
     /// Whether the message at `position` may be sent now. If not, requests that its position be
     /// stored.
-    fn take(&mut self, position: u64) -> bool {
+    fn take_if_stored(&mut self, position: u64) -> bool {
         let Self::Done(stored) = self else {
             return false;
         };
@@ -389,7 +389,7 @@ impl Deliveries {
         if wanted.qos == 2
             && self.is_stored
             && !self.unreceived.contains(&delivery.position)
-            && !self.write_ahead.take(delivery.position)
+            && !self.write_ahead.take_if_stored(delivery.position)
         {
             return Some(delivery);
         }
@@ -497,7 +497,7 @@ impl Deliveries {
         let missing = self.unreceived.range(..position).copied().map(packet_id);
         for id in Vec::from_iter(missing) {
             if !self.flights.contains_key(&id) {
-                self.release(id);
+                self.send_pubrel(id);
             }
         }
     }
@@ -513,7 +513,7 @@ impl Deliveries {
     /// Handles `PUBREC`. Returns the delivery if its acknowledgement must be committed.
     pub(crate) fn handle_pubrec(&mut self, id: u16) -> Result<Option<Box<Delivery<Bytes>>>> {
         match self.flights.get(&id) {
-            Some(Flight::Released) => self.release(id),
+            Some(Flight::Released) => self.send_pubrel(id),
             // Report an unknown packet id only once redeliveries are caught up. Until then, the
             // message with that id may be about to be resent, and `PUBREL` must not precede it.
             None if self.is_caught_up => {
@@ -541,7 +541,7 @@ impl Deliveries {
     }
 
     /// Sends `PUBREL` for a message whose `PUBREC` is committed.
-    pub(crate) fn release(&mut self, id: u16) {
+    pub(crate) fn send_pubrel(&mut self, id: u16) {
         self.flights.insert(id, Flight::Released);
         self.output.ack(Ack::Released, id, Code::SUCCESS);
     }

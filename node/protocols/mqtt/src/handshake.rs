@@ -21,7 +21,7 @@ use crate::limits::{PACKET_BYTES_MAX, TOPIC_ALIASES_MAX};
 use crate::message::Stored;
 use crate::output::Output;
 use crate::packet::{Code, Connect, Properties, Property, Publish, Version};
-use crate::session::{Session, check_syntax};
+use crate::session::{Session, check_topic_syntax};
 use crate::stored::StoredSession;
 
 /// A connection that has been sent its `CONNACK`.
@@ -40,7 +40,7 @@ pub(crate) async fn open(
 ) -> Result<Opened> {
     let version = output.encoder.version;
     let window = apply_limits(&connect.properties, output)?;
-    let client_id = client_id(&gateway, &connect, version)?;
+    let client_id = check_or_assign_client_id(&gateway, &connect, version)?;
     let expiry_seconds = match version {
         Version::V5 => connect.properties.number(Property::SessionExpiry),
         Version::V31 | Version::V3 => (!connect.clean_start).then_some(u32::MAX),
@@ -71,7 +71,7 @@ pub(crate) async fn open(
             "the client has connected again meanwhile",
         )
     })?;
-    gateway.clients.keep(&stored.client);
+    gateway.clients.cache(&stored.client);
 
     let mut properties = Properties::default();
     properties.set_number(Property::TopicAliasMaximum, TOPIC_ALIASES_MAX.into());
@@ -87,7 +87,7 @@ pub(crate) async fn open(
     let mut deliveries = Deliveries::new(output.clone(), memory.clone(), id_bytes.clone(), window);
     deliveries.is_caught_up = !found.present;
     let exchanges = Exchanges::decode(found.packets);
-    (exchanges.outbound.iter()).for_each(|id| deliveries.release(*id));
+    (exchanges.outbound.iter()).for_each(|id| deliveries.send_pubrel(*id));
     deliveries.unreceived.clone_from(&exchanges.unreceived);
     // If an earlier connection has stored QoS 2 state, keep it up to date until the session ends.
     let is_stored = is_persistent || exchanges != Exchanges::default();
@@ -113,7 +113,7 @@ pub(crate) async fn open(
         has_unattached: false,
     };
     for subscription in found.subscriptions {
-        session.add(subscription)?;
+        session.activate_subscription(subscription)?;
     }
     Ok(Opened {
         session,
@@ -140,7 +140,11 @@ fn apply_limits(properties: &Properties, output: &mut Output) -> Result<u16> {
     Ok(window.map_or(u16::MAX, |window| window as u16))
 }
 
-fn client_id(gateway: &GatewayState, connect: &Connect, version: Version) -> Result<String> {
+fn check_or_assign_client_id(
+    gateway: &GatewayState,
+    connect: &Connect,
+    version: Version,
+) -> Result<String> {
     let invalid = |text: String| Err(Fault::new(Code::CLIENT_ID_INVALID, text));
     match connect.client_id.as_str() {
         "" if version != Version::V5 && !connect.clean_start => {
@@ -156,7 +160,7 @@ fn client_id(gateway: &GatewayState, connect: &Connect, version: Version) -> Res
 }
 
 fn convert_will(will: &Publish, client_id: &Bytes) -> Result<Will> {
-    check_syntax(will)?;
+    check_topic_syntax(will)?;
     check_topic(&will.topic, will.retain).map_err(|it| Fault::new(Code::TOPIC_NAME_INVALID, it))?;
     Ok(Will {
         topic: will.topic.clone(),

@@ -85,12 +85,12 @@ impl Reader {
 
     /// Reads the body of the first packet, `CONNECT`.
     pub(crate) async fn read_connect_body(&mut self) -> Result<Bytes, End> {
-        let header = self.header().await?;
+        let header = self.read_header().await?;
         if !header.is_connect() {
             return Err(Fault::protocol("the first packet must be CONNECT").into());
         }
         self.fill_to(header.remaining).await?;
-        Ok(self.take(header.remaining))
+        Ok(self.take_body(header.remaining))
     }
 
     /// Passes packets to the session until the connection ends. Pings are answered here, because
@@ -107,7 +107,7 @@ impl Reader {
             while output.outbox.backlog() > OUTBOX_BYTES_MAX {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            let header = self.header().await?;
+            let header = self.read_header().await?;
             // Charge more than the packet's size, since decoded filters and properties take many
             // times their bytes.
             let bytes = REQUEST_OVERHEAD_BYTES
@@ -126,7 +126,7 @@ impl Reader {
                     true => budget.charge(bytes),
                     false => budget.acquire(bytes).await,
                 };
-                (permit, self.take(length))
+                (permit, self.take_body(length))
             } else {
                 Box::pin(async {
                     let upload = self.read_large_packet(length, memory).await?;
@@ -174,7 +174,7 @@ impl Reader {
         false
     }
 
-    async fn header(&mut self) -> Result<FixedHeader, End> {
+    async fn read_header(&mut self) -> Result<FixedHeader, End> {
         loop {
             if let Some(header) = FixedHeader::parse(&self.buffer)? {
                 self.buffer.advance(header.bytes);
@@ -205,7 +205,7 @@ impl Reader {
         Ok(())
     }
 
-    fn take(&mut self, length: usize) -> Bytes {
+    fn take_body(&mut self, length: usize) -> Bytes {
         // Give a large packet the whole read buffer, so that the connection does not keep a large
         // buffer. Copy a small packet, so that it does not pin the buffer.
         if length > READ_BYTES_MAX {

@@ -73,11 +73,11 @@ impl Session {
                     let Some(first) = next else {
                         return self.finish().await;
                     };
-                    self.accept(*first).await?;
+                    self.handle_or_defer(*first).await?;
                     // Take all packets that have already arrived, so that they are committed
                     // together.
                     while let Ok(next) = inbox.try_recv() {
-                        self.accept(*next).await?;
+                        self.handle_or_defer(*next).await?;
                     }
                 }
                 () = self.stored.needs_consumer.notified() => {
@@ -122,7 +122,7 @@ impl Session {
 
     /// Handles a packet, or defers it behind a waiting subscription change. Acknowledgements are
     /// never deferred, because they may free the space that earlier publishes need.
-    async fn accept(&mut self, inbound: Inbound) -> Result {
+    async fn handle_or_defer(&mut self, inbound: Inbound) -> Result {
         let is_ack = matches!(inbound.packet, Packet::Ack(ack, ..) if ack != Ack::Released);
         if is_ack || self.deferred.is_empty() && !self.must_wait(&inbound) {
             return self.handle(inbound).await;
@@ -213,7 +213,7 @@ impl Session {
                     });
                 }
                 Step::Release(id) => self.output.ack(Ack::Completed, id, code),
-                Step::Received(id, _) => self.deliveries.release(id),
+                Step::Received(id, _) => self.deliveries.send_pubrel(id),
                 Step::Complete(id) => self.deliveries.free_packet_id(id),
                 Step::Sending(_) => self.deliveries.finish_write_ahead(),
             }
@@ -222,7 +222,7 @@ impl Session {
 
     fn build_publish_step(&mut self, mut publish: Publish) -> Result<Step> {
         self.resolve_alias(&mut publish)?;
-        check_syntax(&publish)?;
+        check_topic_syntax(&publish)?;
         let Publish { qos, id, .. } = publish;
         let stored = Stored::of(&publish, &self.client_id);
         let fault = match check_topic(&publish.topic, publish.retain) {
@@ -267,7 +267,7 @@ impl Session {
 }
 
 /// Checks the topics of a message against MQTT's own rules.
-pub(crate) fn check_syntax(publish: &Publish) -> Result {
+pub(crate) fn check_topic_syntax(publish: &Publish) -> Result {
     let response_topic = publish.properties.bytes(Property::ResponseTopic);
     let has_wildcard = |topic: &[u8]| topic.iter().any(|byte| b"+#".contains(byte));
     if publish.topic.is_empty()

@@ -36,7 +36,7 @@ impl StoredSession {
 
     /// Keeps ownership of the session across leader changes. Returns the reason once ownership is
     /// lost.
-    pub(crate) async fn keep(&self, hold: &mut Hold) -> Fault {
+    pub(crate) async fn keep_ownership(&self, hold: &mut Hold) -> Fault {
         loop {
             match hold.next().await {
                 Event::NeedsConsumer => self.needs_consumer.notify_one(),
@@ -54,7 +54,7 @@ impl StoredSession {
     }
 
     /// Fetches the current version of the session's KV key, which a failed call may have changed.
-    pub(crate) async fn version(&self) -> Result<u64> {
+    pub(crate) async fn fetch_key_version(&self) -> Result<u64> {
         // Unsubscribing from the empty filter changes nothing, and returns the version. The call
         // fails unless this connection still owns the session.
         Ok(self.calls.unsubscribe("").await?)

@@ -35,7 +35,7 @@ impl Session {
                     Ok(qos) => Code(qos),
                     Err(fault) if ends_connection(&fault) => return Err(fault),
                     Err(fault) => {
-                        self.committer.fence = self.stored.version().await?;
+                        self.committer.fence = self.stored.fetch_key_version().await?;
                         reason = fault.text;
                         fault.code
                     }
@@ -89,7 +89,7 @@ impl Session {
             let copied = self.stored.calls.copy_retained(&filter).await?;
             subscription.needs_retained = copied != Copied::All;
         }
-        self.add(subscription)?;
+        self.activate_subscription(subscription)?;
         self.attach_shared(&filter).await
     }
 
@@ -107,7 +107,7 @@ impl Session {
     }
 
     /// Activates on this connection a subscription that the cluster has already stored.
-    pub(crate) fn add(&mut self, stored: mqtt::Subscription) -> Result {
+    pub(crate) fn activate_subscription(&mut self, stored: mqtt::Subscription) -> Result {
         let filter = parse_filter(&stored.filter)?;
         let subscription = Subscription {
             topics: filter.topics.into(),

@@ -128,7 +128,7 @@ impl Commands {
             head.headers.insert("reply-to".into(), address);
         }
         let properties = properties::encode(head)?;
-        let (body, memory) = reader.body(head, &self.session).await?;
+        let (body, memory) = reader.read_body(head, &self.session).await?;
         let message = Message {
             method: publish_method(destination),
             properties,

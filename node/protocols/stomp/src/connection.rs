@@ -76,7 +76,7 @@ async fn open(
         .log_in(user.into(), secret.into())
         .await
         .map_err(refused)?;
-    let vhost = head.get("host").filter(|it| !is_address(it));
+    let vhost = head.get("host").filter(|it| !is_ip_or_localhost(it));
     let mut opened = link
         .open("stomp", &login, vhost.unwrap_or(DEFAULT_VHOST))
         .await;
@@ -127,6 +127,6 @@ fn parse_heartbeats(head: &Head) -> Result<[Duration; 2]> {
     Ok(both.ok_or_else(|| Error::invalid("heart-beat", "two numbers, such as 10000,10000"))?)
 }
 
-fn is_address(host: &str) -> bool {
+fn is_ip_or_localhost(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok()
 }

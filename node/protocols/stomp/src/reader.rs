@@ -55,26 +55,30 @@ impl Reader {
     pub(crate) async fn skip_body(&mut self, head: &Head) -> Result {
         let length = match head.number("content-length")? {
             Some(length) => Some(length),
-            None => self.find_end().await?,
+            None => self.find_small_body_length().await?,
         };
         let length = length.filter(|it| *it <= SMALL_BYTES_MAX);
         let length = length.ok_or_else(|| too_large("only SEND has a body"))?;
-        self.take(length).await.map(drop)
+        self.read_small_body(length).await.map(drop)
     }
 
     /// Reads a message's body, and reserves the memory for the message.
-    pub(crate) async fn body(&mut self, head: &Head, session: &Session) -> Result<(Bytes, Permit)> {
+    pub(crate) async fn read_body(
+        &mut self,
+        head: &Head,
+        session: &Session,
+    ) -> Result<(Bytes, Permit)> {
         let known = match head.number("content-length")? {
             Some(length) if length > BODY_BYTES_MAX => {
                 return Err(too_large(format!("a body may have {BODY_BYTES_MAX} bytes")).into());
             }
             Some(length) => Some(length),
-            None => self.find_end().await?,
+            None => self.find_small_body_length().await?,
         };
         let overhead = head.bytes + REQUEST_OVERHEAD_BYTES;
         match known {
             Some(length) if length <= SMALL_BYTES_MAX => {
-                let body = self.take(length).await?;
+                let body = self.read_small_body(length).await?;
                 Ok((body, session.reserve(overhead + length).await))
             }
             _ => Box::pin(self.read_long_body(known, overhead, session)).await,
@@ -91,14 +95,14 @@ impl Reader {
             .begin_upload(length.map_or(Size::AtMost(UNSIZED_BODY_BYTES_MAX), Size::Exactly));
         match length {
             Some(length) => {
-                self.move_to(&mut upload, length.min(self.buffer.len()))
+                self.move_to_upload(&mut upload, length.min(self.buffer.len()))
                     .await?;
                 upload.read_rest(&mut self.io, self.silence_max).await?;
             }
             None => self.read_to_nul(&mut upload).await?,
         }
         // Consume the frame's terminating NUL, which is all that is left.
-        upload.unless_overdue(self.take(0)).await??;
+        upload.unless_overdue(self.read_small_body(0)).await??;
         let permit = session.reserve(overhead + upload.received()).await;
         Ok((upload.finish().await?.into(), permit))
     }
@@ -113,7 +117,7 @@ impl Reader {
                 ))
                 .into());
             }
-            self.move_to(upload, count).await?;
+            self.move_to_upload(upload, count).await?;
             if end.is_some() {
                 return Ok(());
             }
@@ -121,7 +125,7 @@ impl Reader {
         }
     }
 
-    async fn move_to(&mut self, upload: &mut Upload, count: usize) -> Result {
+    async fn move_to_upload(&mut self, upload: &mut Upload, count: usize) -> Result {
         upload.append(&self.buffer[..count]).await?;
         self.buffer.advance(count);
         Ok(())
@@ -129,7 +133,7 @@ impl Reader {
 
     /// The length of a body that ends at its first NUL; `None` if it exceeds the limit for small
     /// bodies.
-    async fn find_end(&mut self) -> Result<Option<usize>> {
+    async fn find_small_body_length(&mut self) -> Result<Option<usize>> {
         let mut scanned = 0;
         loop {
             if let Some(at) = self.buffer[scanned..].iter().position(|it| *it == 0) {
@@ -144,7 +148,7 @@ impl Reader {
     }
 
     /// Reads a small body and its NUL.
-    async fn take(&mut self, length: usize) -> Result<Bytes> {
+    async fn read_small_body(&mut self, length: usize) -> Result<Bytes> {
         while self.buffer.len() <= length {
             self.fill().await?;
         }

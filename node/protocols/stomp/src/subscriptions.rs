@@ -50,7 +50,7 @@ struct Subscription {
 impl Commands {
     pub(crate) async fn subscribe(&mut self, head: &Head) -> Result<(), Error> {
         let destination = Destination::parse(head.require("destination")?)?;
-        let key = key_of(head)?;
+        let key = subscription_key(head)?;
         if self.subscriptions.open.contains_key(key) {
             let detail = format!("the subscription {key:?} exists");
             return Err(Error::new("Duplicated subscription identifier", detail));
@@ -70,9 +70,9 @@ impl Commands {
                 self.session.call(declare, head.bytes).await;
                 name
             }
-            Destination::Exchange { name, key } => {
-                own_queue.insert(self.bind(head, name, key).await?).clone()
-            }
+            Destination::Exchange { name, key } => own_queue
+                .insert(self.declare_bound_queue(head, name, key).await?)
+                .clone(),
         };
         let global = false;
         let limit = method!(
@@ -96,7 +96,7 @@ impl Commands {
     }
 
     /// Declares a subscription's queue, and binds it to an exchange.
-    async fn bind(
+    async fn declare_bound_queue(
         &mut self,
         head: &Head,
         exchange: ShortString,
@@ -163,7 +163,7 @@ impl Commands {
 
     /// Handles `UNSUBSCRIBE`, and returns the subscription's number.
     pub(crate) async fn unsubscribe(&mut self, head: &Head) -> Result<u64, Error> {
-        let key = key_of(head)?;
+        let key = subscription_key(head)?;
         let found = self.subscriptions.open.remove(key).ok_or_else(|| {
             Error::new(
                 "No subscription found",
@@ -275,7 +275,7 @@ fn is_durable(head: &Head) -> Result<Option<bool>, Error> {
     Ok(head.flag("durable")?.or(head.flag("persistent")?))
 }
 
-fn key_of(head: &Head) -> Result<&str, Error> {
+fn subscription_key(head: &Head) -> Result<&str, Error> {
     let key = head.id("id")?.or(head.id("destination")?);
     key.ok_or_else(|| Error::missing("id"))
 }

@@ -41,7 +41,7 @@ impl Transactions {
 
     pub(crate) fn end(&mut self, head: &Head) -> Result<Transaction, Error> {
         let name = head.require("transaction")?;
-        self.0.remove(name).ok_or_else(|| unknown(name))
+        self.0.remove(name).ok_or_else(|| not_begun(name))
     }
 
     pub(crate) fn add_message(
@@ -56,7 +56,7 @@ impl Transactions {
                 "the open transactions of a connection may have {BUFFERED_BYTES_MAX} bytes"
             )));
         }
-        let open = self.0.get_mut(name).ok_or_else(|| unknown(name))?;
+        let open = self.0.get_mut(name).ok_or_else(|| not_begun(name))?;
         if open.messages.len() == TRANSACTION_MESSAGES_MAX {
             return Err(refused(format!(
                 "a transaction may send {TRANSACTION_MESSAGES_MAX} messages"
@@ -73,7 +73,7 @@ impl Transactions {
         name: &str,
         settlement: Settlement,
     ) -> Result<(), Error> {
-        let open = self.0.get_mut(name).ok_or_else(|| unknown(name))?;
+        let open = self.0.get_mut(name).ok_or_else(|| not_begun(name))?;
         if open.settlements.len() == SETTLE_RANGES_MAX {
             return Err(refused(format!(
                 "a transaction may settle {SETTLE_RANGES_MAX} messages"
@@ -119,6 +119,6 @@ fn refused(detail: String) -> Error {
     Error::new("Bad transaction", detail)
 }
 
-fn unknown(name: &str) -> Error {
+fn not_begun(name: &str) -> Error {
     refused(format!("the transaction {name:.64} has not begun"))
 }

@@ -97,7 +97,7 @@ impl Channel {
             self.shared.closing.cancel();
         } else {
             tracing::debug!(reason = ?why.to_string(), "closing an AMQP channel");
-            self.shared.outbox.send(self.id, &why.close(self.id));
+            self.shared.outbox.send(self.id, &why.close_method(self.id));
         }
     }
 
@@ -259,7 +259,7 @@ impl Channel {
                     REPLY_TO if self.consumers.reply_queue().is_some() => {
                         return Err(PRECONDITION_FAILED.with("reply consumer already set"));
                     }
-                    REPLY_TO => self.topology.declare_replies().await?,
+                    REPLY_TO => self.topology.declare_reply_queue().await?,
                     name => self.topology.resolve_queue_name(name)?.into(),
                 };
                 let consumer_tag = self

@@ -75,7 +75,7 @@ impl Publisher {
     /// safe.
     pub(super) async fn complete_batch(&mut self) -> Result {
         if self.in_flight.is_none() && !self.waiting.is_empty() {
-            let batch = self.next_batch();
+            let batch = self.take_next_batch();
             let shared = Arc::clone(&self.shared);
             self.in_flight = Some(Box::pin(async move {
                 let stored = commit(&shared, &batch, Tolerance::Rejected, |all| all).await;
@@ -116,7 +116,7 @@ impl Publisher {
         Ok(())
     }
 
-    fn next_batch(&mut self) -> Vec<Outgoing> {
+    fn take_next_batch(&mut self) -> Vec<Outgoing> {
         let mut bytes = 0;
         let fits = |one: &&Outgoing| {
             bytes += one.message.bytes();

@@ -114,7 +114,7 @@ impl Topology {
                         ACCESS_REFUSED.with(format!("deletion of system {what} not allowed"))
                     );
                 }
-                self.check_deleted(
+                self.map_delete_result(
                     &what,
                     topology.remove_exchange(exchange.as_str(), if_unused).await,
                 )?;
@@ -216,7 +216,7 @@ impl Topology {
                 let name = self.resolve_queue_name(delete.queue.as_str())?;
                 let message_count = self.find_queue(name).await?.as_ref().map(message_count_of);
                 if message_count.is_some() {
-                    self.check_deleted(
+                    self.map_delete_result(
                         &vhost.describe("queue", name),
                         topology
                             .remove_queue(name, delete.if_unused, delete.if_empty)
@@ -273,7 +273,10 @@ impl Topology {
             .as_ref()
             .is_err_and(|why| why.code == RESOURCE_LOCKED)
         {
-            shared.process.release(&shared.vhost, &spec.name).await;
+            shared
+                .process
+                .delete_stale_queue(&shared.vhost, &spec.name)
+                .await;
             declared = spec.declare(&shared.vhost).await;
         }
         let queue = declared?;
@@ -287,7 +290,7 @@ impl Topology {
     }
 
     /// Creates a queue for direct reply-to. The queue is deleted when its consumer ends.
-    pub(super) async fn declare_replies(&self) -> Result<String> {
+    pub(super) async fn declare_reply_queue(&self) -> Result<String> {
         // End the queue name with the user name. The cluster lets only that user consume from the
         // queue.
         let name = format!(
@@ -343,7 +346,7 @@ impl Topology {
 
     /// Converts the result of a delete to an AMQP result. Deleting something that does not exist
     /// succeeds.
-    fn check_deleted(&self, what: &str, result: std::result::Result<(), Error>) -> Result {
+    fn map_delete_result(&self, what: &str, result: std::result::Result<(), Error>) -> Result {
         match result {
             Err(error) if error.reason() == Some(&Reason::InUse) => {
                 let has_messages =

@@ -57,7 +57,7 @@ impl Transaction {
         shared: &Arc<ConnectionState>,
         consumers: &mut Consumers,
     ) -> Result {
-        consumers.check_deferred()?;
+        consumers.check_deferred_in_one_partition()?;
         let mut messages = &self.messages[..];
         if planted(Bug::CommitInParts) && !messages.is_empty() {
             commit(
@@ -69,7 +69,7 @@ impl Transaction {
             .await
             .map_err(|failed| failed.why)?;
         }
-        if !messages.is_empty() || consumers.has_deferred() {
+        if !messages.is_empty() || consumers.has_deferred_ack_or_reject() {
             let committed = commit(shared, messages, Tolerance::Unroutable, |all| {
                 consumers.add_deferred(all)
             })

@@ -276,7 +276,7 @@ impl Dispatcher {
     /// complete. A complete publish is returned by [`Self::store_partial`] instead.
     fn assemble(&mut self, id: u16, frame: Frame) -> Result<Option<(Request, usize)>> {
         let Some(open) = self.channels.get_mut(&id) else {
-            return on_closed_channel(frame).map(|()| None);
+            return check_frame_for_closed_channel(frame).map(|()| None);
         };
         open.expects = match (std::mem::take(&mut open.expects), frame) {
             (
@@ -386,7 +386,7 @@ impl Dispatcher {
     }
 }
 
-fn on_closed_channel(frame: Frame) -> Result {
+fn check_frame_for_closed_channel(frame: Frame) -> Result {
     let why = CHANNEL_ERROR.with("expected 'channel.open'");
     match frame {
         // Ignore a `close-ok` for a closed channel: both sides closed it at the same time.

@@ -47,7 +47,7 @@ pub(crate) async fn serve(host: Arc<GatewayState>, io: BoxedIo) {
             End::Closed => confirm_close(&mut reader, &outbox).await,
             End::Failed(why) => {
                 tracing::info!(reason = ?why.to_string(), "closing an AMQP connection");
-                outbox.send(0, &why.close(0));
+                outbox.send(0, &why.close_method(0));
                 await_close_ok(&mut reader, &outbox).await;
             }
         }

@@ -207,7 +207,7 @@ impl Definitions {
                     .map(|why| of("binding to", &spec.destination, at, why)),
             );
         }
-        problems.extend(check_vhosts(&places.iter().flatten().collect()));
+        problems.extend(vhost_name_problems(&places.iter().flatten().collect()));
         if !problems.is_empty() {
             return Err(problems);
         }
@@ -296,7 +296,7 @@ impl Definitions {
     }
 }
 
-fn check_vhosts(vhosts: &BTreeSet<&String>) -> impl Iterator<Item = String> {
+fn vhost_name_problems(vhosts: &BTreeSet<&String>) -> impl Iterator<Item = String> {
     let mut taken = BTreeSet::new();
     vhosts
         .iter()

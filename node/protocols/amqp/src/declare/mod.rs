@@ -16,6 +16,6 @@ pub(crate) use consuming::Consuming;
 pub(crate) use exchange::{ExchangeSpec, binding};
 pub use policy::{Policies, Policy};
 pub(crate) use queue::{OWNER_LABEL, QueueSpec};
-pub(crate) use settings::priority;
+pub(crate) use settings::priority_level;
 pub use stored::{change_policies, policies};
 pub(crate) use vhost::{Vhost, namespace_of};

@@ -10,7 +10,7 @@ use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, STRATEGY_LABEL};
 use super::arguments::Arguments;
 use super::policy::{Applied, Policies, Target};
 use super::reconcile;
-use super::settings::{check, settings};
+use super::settings::{check_combination, settings};
 use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, STORED_POLICY_LABEL, Vhost, check_equivalent};
 use crate::exception::{PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::EXCLUSIVE_EXPIRY;
@@ -112,7 +112,7 @@ impl QueueSpec {
             .labels("")
             .chain(policy.iter().flat_map(Applied::labels))
             .collect();
-        check(&new).map_err(|why| why.with_note(&policy_note(&options)))?;
+        check_combination(&new).map_err(|why| why.with_note(&policy_note(&options)))?;
         options
             .labels
             .insert(DURABLE_LABEL.into(), self.durable.to_string());

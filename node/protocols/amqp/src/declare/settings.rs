@@ -15,7 +15,7 @@ const QUORUM_ATTEMPTS: u32 = 21;
 const QUORUM_NORMAL_PRIORITY: u8 = 4;
 
 /// Maps AMQP's 256 priorities to 128 levels. Above 64, three priorities share a level.
-pub(crate) fn priority(level: u8) -> u8 {
+pub(crate) fn priority_level(level: u8) -> u8 {
     level.min(64) + level.saturating_sub(64) / 3
 }
 
@@ -54,7 +54,7 @@ pub(super) fn settings(
                     ("reject-publish", OnFull::Reject),
                 ])?
             }
-            "x-max-priority" => options.max_priority = priority(one.number(0, u8::MAX)?),
+            "x-max-priority" => options.max_priority = priority_level(one.number(0, u8::MAX)?),
             "x-dead-letter-exchange" => exchange = Some(one.value.to_owned()),
             "x-dead-letter-routing-key" => key = Some(one),
             "x-delivery-limit" => {
@@ -106,7 +106,7 @@ pub(super) fn settings(
 }
 
 /// Rejects arguments that are valid individually but not together.
-pub(super) fn check(
+pub(super) fn check_combination(
     NewQueue {
         settings,
         default_subscription: sub,

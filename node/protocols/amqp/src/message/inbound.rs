@@ -14,7 +14,7 @@ use quorate_terms::pattern::check_subject;
 use quorate_terms::routing::{MORE_HEADERS_HEADER, ROUTING_KEY_HEADER, pack_header};
 
 use super::{MIRRORED, PROPERTIES_HEADER, REPLY_TO};
-use crate::declare::priority;
+use crate::declare::priority_level;
 use crate::exception::{PRECONDITION_FAILED, Result, SYNTAX_ERROR};
 use crate::limits::{MIRRORED_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
 use crate::wire::properties::{Properties, Property};
@@ -90,7 +90,7 @@ impl Published {
         meta.ttl = given[Property::Expiration]
             .map(parse_expiration)
             .transpose()?;
-        meta.priority = given[Property::Priority].map_or(0, |level| priority(level[0]));
+        meta.priority = given[Property::Priority].map_or(0, |level| priority_level(level[0]));
         let encoded = if stored == given {
             self.properties.clone()
         } else {

@@ -72,7 +72,7 @@ impl ConnectionState {
         host: &GatewayState,
     ) -> Self {
         Self {
-            id: host.process.owner(host.random.next_u64()),
+            id: host.process.owner_label(host.random.next_u64()),
             memory: Arc::new(Memory::new(&host.budgets, &vhost.client.namespace())),
             process: Arc::clone(&host.process),
             user,
@@ -148,7 +148,7 @@ impl ConnectionState {
             .get(OWNER_LABEL)
             .is_some_and(|owner| self.process.is_stale(owner))
         {
-            self.process.release(&self.vhost, name).await;
+            self.process.delete_stale_queue(&self.vhost, name).await;
             queue = self.vhost.check(client.topology().queue(name).await)?;
         }
         match queue.options.labels.get(OWNER_LABEL) {

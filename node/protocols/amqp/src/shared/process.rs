@@ -26,7 +26,7 @@ impl Process {
     }
 
     /// The value of [`OWNER_LABEL`] for a connection.
-    pub(super) fn owner(&self, connection: u64) -> String {
+    pub(super) fn owner_label(&self, connection: u64) -> String {
         format!("{}/{}/{connection:016x}", self.node, self.id)
     }
 
@@ -39,7 +39,7 @@ impl Process {
 
     /// Deletes an exclusive queue left by this node's previous process. If that fails, the queue
     /// expires.
-    pub(crate) async fn release(&self, vhost: &Vhost, name: &str) {
+    pub(crate) async fn delete_stale_queue(&self, vhost: &Vhost, name: &str) {
         let _alone = self.releasing.lock().await;
         let topology = vhost.client.topology();
         let queue = topology.queue(name).await;

@@ -95,7 +95,7 @@ impl Consumers {
         while self.detaching.join_next().await.is_some() {}
     }
 
-    pub(crate) fn has_deferred(&self) -> bool {
+    pub(crate) fn has_deferred_ack_or_reject(&self) -> bool {
         self.deferred
             .values()
             .any(|(settlement, _)| *settlement != Settlement::Requeue)
@@ -103,7 +103,7 @@ impl Consumers {
 
     /// Checks that the transaction's settles are all in one partition, since a commit is one log
     /// entry. An unpartitioned queue counts as partition 0.
-    pub(crate) fn check_deferred(&self) -> Result {
+    pub(crate) fn check_deferred_in_one_partition(&self) -> Result {
         let settled = self
             .deferred
             .iter()
