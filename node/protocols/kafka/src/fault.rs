@@ -95,8 +95,8 @@ impl Fault {
             Reason::Unknown | Reason::InTransit | Reason::ShardsLagging | Reason::Internal => {
                 Code::RequestTimedOut
             }
-            // Clients retry the next two Kafka error codes, so overload or a full queue applies
-            // backpressure.
+            // Clients retry both Kafka error codes below. Overload or a full queue therefore slows
+            // a client down instead of failing its request.
             Reason::Overloaded | Reason::MemberUnfit => Code::NotEnoughReplicas,
             Reason::NoSpace | Reason::QueueFull | Reason::QuotaReached | Reason::LimitReached => {
                 Code::KafkaStorageError

@@ -1,8 +1,8 @@
 //! Reads and writes the state of groups and transactions, which may be too large for one value of
 //! the key-value store.
 //!
-//! A state is split across consecutive keys, and each value starts with the number of parts. The
-//! first key's version is the state's version.
+//! A state is therefore split into parts under consecutive keys. Each value starts with the total
+//! number of parts. The first key's version serves as the version of the whole state.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;

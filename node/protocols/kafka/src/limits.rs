@@ -8,7 +8,8 @@ pub const PRODUCE_BYTES_MAX: usize = 32 << 20;
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The memory that decoding a request may take, as a multiple of its encoded size.
 pub const DECODED_FACTOR: usize = 64;
-/// Maximum size of a request before authentication. Allocations up to this size need no budget.
+/// Maximum size of a request before authentication. Allocations up to this size are not charged to
+/// a memory budget.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The most that one request may take from the node's budget for responses.
 pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
@@ -38,7 +39,8 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 pub const KEY_BYTES_MAX: usize = 128 << 10;
 /// Maximum number of headers in a record.
 pub const HEADERS_MAX: usize = 1024;
-/// Maximum size of the records in a Fetch response, unless the first alone is larger.
+/// Maximum size of the records in a Fetch response. The first record is returned even if it is
+/// larger.
 pub const FETCH_BYTES_MAX: usize = 8 << 20;
 /// Maximum time that a fetch waits, whatever it asks for.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(30);

@@ -118,7 +118,7 @@ fn execute(gateway: Arc<GatewayState>, call: Call) -> BoxFuture<'static, Result<
                     .admit_for(&credentials, Target::Shard(FIRST))
                     .await?,
             ),
-            Kind::Create(name) => topics::admin::create_by_default(&caller, &name).await?,
+            Kind::Create(name) => topics::admin::auto_create(&caller, &name).await?,
             Kind::Widen(Widen { partitions, shards }) => {
                 let context = service
                     .admit_for(&credentials, Target::Shard(FIRST))

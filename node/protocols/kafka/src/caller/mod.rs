@@ -32,7 +32,7 @@ pub(crate) struct Caller {
     pub(crate) version: i16,
     pub(crate) client_id: String,
     pub(crate) peer: Arc<Peer>,
-    /// The name of the memory budget share that the request is charged to.
+    /// The owner whose share of the memory budget this request is charged to.
     pub(crate) owner: String,
     pub(crate) usage: Mutex<Usage>,
     /// Budget permits, held until the response is written.
@@ -126,8 +126,8 @@ impl Caller {
             .shard_for(&Target::Namespace(self.login.namespace.clone()))
     }
 
-    /// Creates the lookup for a request's partitions. With `catches_up`, reads of those partitions
-    /// are linearizable.
+    /// Creates a [`Partitions`] lookup for this request. If `catches_up` is set, each shard first
+    /// applies all committed entries, so that reads are linearizable.
     pub(crate) fn partitions(&self, catches_up: bool) -> Partitions<'_> {
         Partitions {
             caller: self,
@@ -144,7 +144,8 @@ pub(crate) struct Partitions<'a> {
     caller: &'a Caller,
     catches_up: bool,
     shards: BTreeMap<u32, Result<Context, Fault>>,
-    /// The shards that were brought up to date because a topic seemed to be missing.
+    /// The shards that this request has already waited for to catch up. It waits when a topic is
+    /// not found, because the local state may be stale.
     current: BTreeSet<u32>,
     /// The partitions already found, by queue id and partition number.
     found: BTreeSet<(u64, i32)>,

@@ -20,12 +20,13 @@ use crate::limits::{
     THROTTLE_MAX,
 };
 
-/// The work units (steps) charged for changing one object. Together with admitting the request, a
-/// change costs 16 steps.
+/// The work units (steps) charged for changing one object, such as a topic. With the steps for
+/// admission and for the duplicate check, a change costs 16 steps in total.
 const CHANGE_STEPS: usize = 11;
-/// Before work of at least this many steps (work units), a handler yields to other tasks.
+/// A handler yields to other tasks before it starts work that costs at least this many steps.
 const LONG_STEPS: usize = 64;
-/// The combined size of a request and its response above which encoding is slow.
+/// If a request and its response together exceed this size, the response is encoded on a separate
+/// thread.
 const LARGE_BYTES: usize = 4 << 20;
 
 /// The resources that a request has used.
@@ -39,7 +40,7 @@ pub(crate) struct Usage {
     pub(crate) current_shard: Option<u32>,
     began: Option<Instant>,
     response_bytes: usize,
-    /// How many of the response bytes `memory` covers.
+    /// How much of `response_bytes` the permits in `memory` cover.
     covered_bytes: usize,
     /// Memory permits for the response, held until it is written.
     pub(crate) memory: Vec<Permit>,
@@ -98,8 +99,8 @@ impl Caller {
         self.charge_steps(CHANGE_STEPS).await
     }
 
-    /// Reserves memory for the response. Never waits, because the request already holds other
-    /// memory.
+    /// Reserves memory for the response. Fails instead of waiting for memory, because the request
+    /// already holds other memory.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Fault> {
         let mut usage = self.usage.lock();
         let total = usage.response_bytes.saturating_add(bytes);

@@ -55,8 +55,9 @@ fn decode_if_ok<T: Message + Default>(answer: Bytes) -> Option<T> {
     decode_answer(answer).and_then(decode).ok()
 }
 
-/// Builds a request for shard leaders. `to_call` converts its input to a call, and `timeout`
-/// applies if the leader is another node.
+/// Builds a [`Question`]: a request that the service routes to the leaders of shards. `to_call`
+/// converts the question's input to a gateway call. `timeout` applies only if the leader is another
+/// node.
 fn leader_question<I: Clone + Send + 'static>(
     service: &Service,
     timeout: Duration,
@@ -92,8 +93,8 @@ fn leader_question<I: Clone + Send + 'static>(
 fn to_fault(error: GatewayError, call: &Call) -> Fault {
     match error {
         GatewayError::NoLeader => Fault::new(Code::NotLeaderOrFollower, "there is no leader"),
-        // Report a timeout for a forwarded request, since its outcome is unknown. If it has already
-        // taken effect, a retry would fail.
+        // The outcome of an unanswered forwarded request is unknown, so report a timeout. A retry
+        // would fail if the request has already taken effect.
         GatewayError::Unanswered { why, .. } if matches!(call.kind, Some(Kind::Request(_))) => {
             Fault::new(Code::RequestTimedOut, why)
         }
@@ -151,8 +152,9 @@ pub(crate) async fn grow_namespace(
 /// Lists the named topics of the caller's namespace, or all of them. Also returns whether the list
 /// is current. The list is not filtered by the caller's permissions.
 ///
-/// If the home shard has no leader, any of its replicas responds. Otherwise a consumer would
-/// mistake a missing topic for a subscription change, and make its group rebalance.
+/// If the leader of the namespace's home shard does not answer, any replica of that shard supplies
+/// a possibly stale list. Without a list, a consumer would see its topics as missing, treat that as
+/// a subscription change, and make its group rebalance.
 pub(crate) async fn list(
     caller: &Caller,
     names: Option<Vec<String>>,

@@ -116,8 +116,8 @@ fn find_route(key: ApiKey, version: i16) -> Option<Route> {
         .map(|it| it.3)
 }
 
-/// Splits a frame into header and body, and sets the caller's version and client id. `None` if
-/// the gateway cannot serve it.
+/// Splits a frame into header and body, and sets the caller's version and client id. `None` if the
+/// header is malformed, or the request type or version is not supported.
 pub(crate) fn read_head(mut frame: Bytes, caller: &mut Caller) -> Option<(Head, Bytes)> {
     let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
     let key = ApiKey::try_from(number(0)?).ok()?;

@@ -11,8 +11,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 const BLOCK_BYTES: usize = 32 << 10;
-/// Maximum blocks read ahead to detect a disconnect. Their total must exceed both socket buffers,
-/// because EOF arrives only after the data in them.
+/// Maximum blocks read ahead to detect a disconnect. EOF arrives only after all buffered data, so
+/// the blocks must hold more than the client's and the server's socket buffers together.
 const BLOCKS_MAX: usize = 512;
 
 pub(super) struct Input<R> {

@@ -85,10 +85,10 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, accepted: KafkaConnection,
         }
         share::release_all(&connection.caller()).await;
     };
-    futures::future::join(reading, write_all(to, pending)).await;
+    futures::future::join(reading, write_responses(to, pending)).await;
 }
 
-async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) {
+async fn write_responses(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) {
     let mut is_open = true;
     while let Some((response, _busy)) = pending.recv().await {
         // Await the response even if the connection is closed. A Produce request is proposed to
@@ -104,7 +104,7 @@ async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<
         });
         is_open = matches!(written.await, Ok(Ok(())));
         if !is_open {
-            // Stop reading, since the client may have resent its unread requests on another
+            // Stop reading requests. The client may already have resent the unread ones on another
             // connection.
             pending.close();
         }
@@ -203,7 +203,8 @@ impl Connection {
         Some(std::future::ready(response).boxed())
     }
 
-    /// Reads a request within the node's budget.
+    /// Reads a request frame of `length` bytes. Also returns the frame's permit from the memory
+    /// budget for requests, unless the frame is tiny.
     async fn read(
         &self,
         from: &mut (impl AsyncRead + Unpin),

@@ -30,8 +30,8 @@ use crate::state::connection::Login;
 use crate::wire::text;
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
-/// How many times this node retries a login that shard 0's leader has accepted. The local replica
-/// may not know the user yet.
+/// How many times this node retries a login locally after shard 0's leader has accepted it. Retries
+/// are needed because this node may not have learned of the user yet.
 const LAG_ATTEMPTS: u32 = 20;
 
 enum Step {
@@ -212,6 +212,8 @@ impl Authentication {
         Ok((answer.into(), lifetime_ms))
     }
 
+    /// Checks a login, and makes it the connection's identity. Returns the milliseconds until the
+    /// client must reauthenticate, or 0 if the login does not expire.
     async fn admit(&mut self, caller: &Caller, seat: &Seat, login: Login) -> Result<i64, Fault> {
         let caller = Caller::new(Arc::clone(&caller.gateway), Arc::new(login), Arc::default());
         let refused = |it: Fault| {

@@ -162,7 +162,7 @@ async fn admit(caller: &Caller) -> Result<Context, Fault> {
         .await?)
 }
 
-fn for_cluster_request(fault: Fault) -> Fault {
+fn to_cluster_fault(fault: Fault) -> Fault {
     match fault.code {
         Code::TopicAuthorizationFailed => Fault {
             code: Code::ClusterAuthorizationFailed,
@@ -207,11 +207,11 @@ pub(super) async fn alter(
         .map(|it| (&it.name, it.mechanism, Some(it)));
     let changes = Vec::from_iter(deletions.chain(upsertions));
     let mut results = BTreeMap::new();
-    // One invalid change keeps all changes for that user from being applied.
+    // If one change for a user is invalid, apply none of that user's changes.
     for &(user, mechanism, new) in &changes {
         let checked = check_change(caller, user, mechanism, new).await;
         if let known @ Ok(()) = results.entry(user).or_insert(Ok(())) {
-            *known = checked.map_err(for_cluster_request);
+            *known = checked.map_err(to_cluster_fault);
         }
     }
     for (user, mechanism, new) in changes {
@@ -232,7 +232,7 @@ pub(super) async fn alter(
                 .set_scram(&admit(caller).await?, user, bits, verifier)
                 .await?)
         };
-        *known = change.await.map_err(for_cluster_request);
+        *known = change.await.map_err(to_cluster_fault);
     }
     let listed = |(user, done): (&StrBytes, Result<(), Fault>)| {
         build!(AlterUserScramCredentialsResult {
@@ -270,7 +270,7 @@ pub(super) async fn describe(
             }
         }
     };
-    let all = list.await.map_err(for_cluster_request);
+    let all = list.await.map_err(to_cluster_fault);
     let error_code = all.code();
     let error_message = all.message();
     let all = all.unwrap_or_default();

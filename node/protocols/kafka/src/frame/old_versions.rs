@@ -8,7 +8,8 @@ use kafka_protocol::messages::ApiKey;
 use crate::wire::reader::Reader;
 use Field::{Array, Blob, Fixed, Insert, Remove, Rest, Text};
 
-/// A field of a message, and how the translation treats it. Ranges are client versions.
+/// A field of a request or response, and how to translate it. Each range gives the client's request
+/// versions to which the rule applies.
 enum Field {
     Fixed(usize),
     Text,
@@ -135,16 +136,16 @@ impl Translation {
 
     /// Appends a client's request body, translated for the library. `None` if it is malformed.
     pub(super) fn upgrade(&self, version: i16, body: &[u8], out: &mut Vec<u8>) -> Option<()> {
-        copy_all(self.request, version, &mut Reader(body), out)
+        translate_fields(self.request, version, &mut Reader(body), out)
     }
 
     /// Appends the library's response body, translated for the client.
     pub(super) fn downgrade(&self, version: i16, body: &[u8], out: &mut Vec<u8>) -> Option<()> {
-        copy_all(self.response, version, &mut Reader(body), out)
+        translate_fields(self.response, version, &mut Reader(body), out)
     }
 }
 
-fn copy_all(
+fn translate_fields(
     fields: &[Field],
     version: i16,
     from: &mut Reader<'_>,
@@ -152,10 +153,15 @@ fn copy_all(
 ) -> Option<()> {
     fields
         .iter()
-        .try_for_each(|field| copy(field, version, from, out))
+        .try_for_each(|field| translate_field(field, version, from, out))
 }
 
-fn copy(field: &Field, version: i16, from: &mut Reader<'_>, out: &mut Vec<u8>) -> Option<()> {
+fn translate_field(
+    field: &Field,
+    version: i16,
+    from: &mut Reader<'_>,
+    out: &mut Vec<u8>,
+) -> Option<()> {
     let mut ahead = Reader(from.0);
     match field {
         Fixed(length) => out.extend(from.take(*length)?),
@@ -164,13 +170,13 @@ fn copy(field: &Field, version: i16, from: &mut Reader<'_>, out: &mut Vec<u8>) -
         Rest => out.extend(std::mem::take(&mut from.0)),
         Array(fields) => {
             out.extend(from.take(4)?);
-            (0..ahead.i32()?).try_for_each(|_| copy_all(fields, version, from, out))?;
+            (0..ahead.i32()?).try_for_each(|_| translate_fields(fields, version, from, out))?;
         }
         Insert(versions, bytes) if versions.contains(&version) => out.extend(*bytes),
         Insert(..) => {}
         Remove(versions, field) => {
             let before = out.len();
-            copy(field, version, from, out)?;
+            translate_field(field, version, from, out)?;
             if versions.contains(&version) {
                 out.truncate(before);
             }

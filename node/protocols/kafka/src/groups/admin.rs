@@ -96,8 +96,8 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
     })
 }
 
-/// Returns a copy of a group and the name of its state. Does not add the group to the coordinator's
-/// memory.
+/// Returns a copy of a group, and its Kafka state name, such as `Empty`. Does not load the group
+/// into the coordinator's memory.
 async fn read_group(
     caller: &Caller,
     context: &Context,
@@ -133,8 +133,8 @@ async fn read_group(
     )))
 }
 
-/// Whether a group does not exist. Call this before loading a group, because loading costs memory
-/// and a task.
+/// Whether a group does not exist. Call this before loading a group, because a loaded group takes
+/// memory and has its own timer task.
 async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bool, Fault> {
     let key = (
         context.namespace().to_owned(),

@@ -221,8 +221,8 @@ async fn heartbeat(
     Ok(answer)
 }
 
-/// Creates a share group's missing subscriptions. Writes the group twice: first the topics, then
-/// the subscriptions that were created.
+/// Creates a share group's missing subscriptions. Stores the group's state twice: first with the
+/// topic names, and afterwards with the identities of the new subscriptions.
 async fn subscribe(
     caller: &Caller,
     context: &Context,
@@ -240,8 +240,8 @@ async fn subscribe(
     if missing.is_empty() {
         return Ok(());
     }
-    // Record the topics first, so that deleting the group finds the subscriptions even if this node
-    // stops meanwhile.
+    // Record the topics before creating their subscriptions. If this node stops in between, a later
+    // deletion of the group can still find every subscription.
     let announce = |live: &mut LiveGroup| {
         for topic in &missing {
             if live.group.created.remove(*topic).is_some() || !live.group.shared.contains(topic) {

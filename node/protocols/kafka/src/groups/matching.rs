@@ -1,5 +1,5 @@
-//! Finds the topics that a member subscribes to. Each connection matches its pattern against a name
-//! only once.
+//! Finds the topics that a group member subscribes to. Each connection caches its regex results, so
+//! it matches a pattern against each topic name only once.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,13 @@ use crate::state::connection::Matches;
 use crate::state::topics::{Topic, is_name};
 use crate::topics;
 
-/// Regex size limits to try in turn, since the library does not report a pattern's compiled size.
-/// Each limit comes with the cost of matching, in work units (steps) per [`NAME_BYTES_PER_STEP`] of
-/// a topic name.
+/// Pairs of a regex size limit and a matching cost. The limits are tried in turn, because the regex
+/// library does not report a pattern's compiled size. The cost is in work units (steps) per
+/// [`NAME_BYTES_PER_STEP`] bytes of a topic name.
 const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
 const NAME_BYTES_PER_STEP: usize = 16;
-/// A pattern up to this length that fits the smallest size limit needs no separate thread.
+/// A pattern up to this length is compiled without a separate thread, provided that it fits the
+/// smallest limit in [`SIZES`].
 const SHORT_BYTES_MAX: usize = 1 << 10;
 const PATTERN_BYTES_MAX: usize = 64 << 10;
 const CAPTURE_BYTES_MAX: usize = 128 << 20;

@@ -154,8 +154,9 @@ async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Res
             .charge(OVERHEAD_BYTES + live.group.encoded_len());
     }
     if std::mem::take(&mut live.is_dirty) {
-        // Let existing groups and share groups use the quota's reserve. Members must be able to
-        // rejoin when the namespace is at its quota, and a share group frees space by consuming.
+        // Let an existing group or a share group store its state even if the namespace is at its
+        // quota. An existing group's members must be able to rejoin, and a share group frees space
+        // by consuming.
         let drains = held.place.version != 0 || live.group.kind() == Kind::Share;
         let quota_use = if drains {
             QuotaUse::Reserve
@@ -205,7 +206,8 @@ async fn run_timers(gateway: Arc<GatewayState>, context: Context, key: SlotKey, 
             .is_err()
         {
             let mut slots = gateway.groups.lock();
-            // Evict the group only if the map and this task hold the sole references.
+            // Evict the group only if no request is using it. The only two references to its slot
+            // are then those of the map of loaded groups and of this task.
             if Arc::strong_count(&slot) == 2
                 && slot
                     .held

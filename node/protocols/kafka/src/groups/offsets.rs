@@ -38,8 +38,8 @@ use crate::state::group::{Committer, Kind, LiveGroup};
 use crate::state::topics::is_name;
 use crate::wire::{text, topic_name};
 
-/// Maximum offsets per KV transaction. An offset may need a put and a delete, and the conditions
-/// also count towards `TRANSACTION_PARTS_MAX`.
+/// Maximum offsets per KV transaction. A KV transaction has at most `TRANSACTION_PARTS_MAX` parts.
+/// Each offset may need two (a put and a delete), and the write conditions count as parts too.
 const KEYS_PER_WRITE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
 /// Maximum attempts at a commit that conflicts with changes to its group.
 const ATTEMPTS_MAX: u32 = 5;
@@ -61,8 +61,8 @@ pub(crate) struct Offset {
     /// When the group first committed an offset in this partition; `None` if this is that commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     since_ms: Option<u64>,
-    /// The KV version with which the offset was first written; 0 means the version of its current
-    /// key.
+    /// The KV version at which this offset was first written. If 0 is stored, the version of the KV
+    /// key that holds the offset is used instead.
     pub(super) version: u64,
 }
 
@@ -201,8 +201,9 @@ pub(super) async fn write(
     Ok(())
 }
 
-/// Commits offsets, or stores them as pending if `transaction` gives a producer and its fence.
-/// Returns each offset's error code.
+/// Commits a group's offsets, and returns an error code for each. `transaction` is the producer id
+/// and the write condition of a Kafka transaction. If it is given, the offsets are only stored as
+/// pending.
 pub(crate) async fn store(
     caller: &Caller,
     group: &str,
@@ -277,7 +278,8 @@ async fn keep_first_commits(
     context: &Context,
     all: &mut [Offset],
 ) -> Result<(), Fault> {
-    // Skip this in format version 6, where a value cannot grow once the quota is reached.
+    // Do not record the time in format version 6. It makes the stored value larger, and that
+    // version rejects any growth once the quota is reached.
     if service.active_version(context)? < JOINS {
         return Ok(());
     }

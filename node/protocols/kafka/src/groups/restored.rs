@@ -33,12 +33,13 @@ pub(super) async fn correct_all(
         let partition = commit.partition.cast_unsigned();
         if let Some(lost_at_ms) = service.loss_time_ms(context, partition)?
             && may_predate_loss(commit, lost_at_ms)
-            && (commit.offset >= 0 || is_recent(service, context, lost_at_ms))
+            && (commit.offset >= 0 || is_loss_recent(service, context, lost_at_ms))
             && let Ok(first) = service.log(context, &commit.topic)
             && partition < first.partitions
         {
-            // If the group has no commit and the topic may replace a lost one, start at offset 0. A
-            // partition's records can survive the loss of the topic's definition and commits.
+            // If the group has no commit and the topic may replace a lost one, start at offset 0.
+            // The partition may still hold records, even though the topic's definition and the
+            // group's commits were lost.
             if commit.offset < 0 && may_replace_lost_topic(service, context, &commit.topic)? {
                 commit.offset = 0;
             }
@@ -71,15 +72,17 @@ pub(super) async fn correct_all(
                 commit.offset = end.start.cast_signed()
             }
             Some(end) => commit.offset = corrected_offset(commit, end, lost_at_ms),
-            // The partition's bounds are unknown. Do not delay a group that is new to the topic,
-            // because a late start would skip records of healthy partitions.
+            // The partition's bounds are unknown, but the group has never committed in this topic.
+            // Do not make the group wait: by starting late, it would skip records in the healthy
+            // partitions.
             None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
-            None if is_recent(service, context, lost_at_ms) => {
+            None if is_loss_recent(service, context, lost_at_ms) => {
                 return Err(Code::CoordinatorLoadInProgress.into());
             }
-            // Long after the data loss, return the commit unchecked. An idle partition keeps a
-            // commit from before the loss. Insisting on a check would block the group's other
-            // partitions whenever that partition's shard is down.
+            // The bounds are unknown, but the data loss was long ago, so return the commit
+            // unchecked. In an idle partition, a commit from before the loss is never replaced.
+            // Requiring a check would then block all of the group's partitions whenever the idle
+            // partition's shard is down.
             None => {}
         }
     }
@@ -102,8 +105,8 @@ pub(super) fn corrected_offset(commit: &Offset, partition: &End, lost_at_ms: u64
     if is_outdated { start } else { commit.offset }
 }
 
-/// The start of a new subscription for a share group that asks for `latest`. After a recent data
-/// loss it starts earlier, because the group's previous subscription may have been lost.
+/// Where a share group's new subscription starts if the group asks for `latest`. After a recent
+/// data loss it starts earlier than that, because it may be replacing a lost subscription.
 pub(crate) fn share_start(
     service: &Service,
     context: &Context,
@@ -112,7 +115,7 @@ pub(crate) fn share_start(
     Ok(
         match service
             .loss_time_ms(context, 0)?
-            .filter(|at_ms| is_recent(service, context, *at_ms))
+            .filter(|at_ms| is_loss_recent(service, context, *at_ms))
         {
             None => (StartKind::Latest, 0),
             Some(_) if may_replace_lost_topic(service, context, topic)? => (StartKind::Earliest, 0),
@@ -134,16 +137,16 @@ fn may_replace_lost_topic(
     let Ok(log) = service.log(context, topic) else {
         return Ok(false);
     };
-    Ok(is_recent(service, context, lost_at_ms)
+    Ok(is_loss_recent(service, context, lost_at_ms)
         && is_new_since_loss(log.created_at_ms, log.may_replace_lost, lost_at_ms))
 }
 
-fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
+fn is_loss_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
     service.time_ms(context) < lost_at_ms + LOST_OFFSETS_MS
 }
 
-/// Whether a commit may predate a data loss. Key versions jump at a loss, but only in the affected
-/// shard.
+/// Whether a commit may predate a data loss. Both its KV version and its time are checked. A loss
+/// makes KV versions jump to the current time, but only in the shard that lost data.
 fn may_predate_loss(commit: &Offset, lost_at_ms: u64) -> bool {
     commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
 }

@@ -31,7 +31,7 @@ const REREAD_FACTOR: u32 = 10;
 
 /// How often a fetch polls if it could not register a watch, or reserve memory for waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum extra reads that one fetch spends on crossing offset gaps.
+/// Maximum extra reads that one fetch makes to get past offset gaps (ranges without records).
 const GAP_READS_MAX: usize = 32;
 /// Maximum offset gaps (ranges without records) that a connection remembers between fetches.
 const GAPS_MAX: usize = 64;
@@ -237,8 +237,8 @@ fn read_partition(
             .filter(|gap| gap.start == offset)
             .map_or(records.next, |gap| gap.end);
     }
-    // Older clients cannot be moved past an offset gap with a commit marker. Keep reading until the
-    // record after the gap is found.
+    // Newer clients are moved past an offset gap by a commit marker, which older clients cannot
+    // handle. For an older client, keep reading until the first record after the gap is found.
     let mut from = offset;
     let may_skip = skips_markers || *gap_reads == 0;
     while !skips_markers && *gap_reads < GAP_READS_MAX {
@@ -255,8 +255,8 @@ fn read_partition(
                 ..wanted
             },
         )?;
-        // Count only reads that advance. Every fetch rereads a gap at the end of a log, and those
-        // reads must not use up the allowance of the other partitions.
+        // Count a read towards `GAP_READS_MAX` only if it advanced. A gap at the end of a log is
+        // read again by every fetch, and must not use up the reads that other partitions need.
         *gap_reads += usize::from(records.next > from);
     }
     // Read the log's bounds after the records, so that no returned record lies beyond the bounds.

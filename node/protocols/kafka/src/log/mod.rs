@@ -6,7 +6,7 @@ pub(crate) mod produce;
 pub(crate) mod sizes;
 pub(crate) mod unconfirmed;
 
-/// The leader epoch is constant. Committed records are never truncated, so clients do not need it
-/// to change. The Raft term would not do: it can decrease after a restore, and clients would then
-/// ignore all metadata.
+/// The leader epoch reported to clients. It is constant: clients use it to detect truncation, and
+/// committed records are never truncated. The Raft term cannot be used, because it can decrease
+/// after a restore, and clients would then ignore all metadata.
 pub(crate) const LEADER_EPOCH: i32 = 0;

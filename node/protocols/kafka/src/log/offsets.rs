@@ -121,8 +121,8 @@ async fn search_in_version_0(
     ))
 }
 
-/// Finds the record with the latest timestamp. A log tracks that timestamp, so a full scan is
-/// needed only if the record was deleted or aborted.
+/// Finds the record with the latest timestamp. A log stores its latest timestamp, so a full scan is
+/// needed only if the record with that timestamp was deleted or aborted.
 async fn find_max_timestamp(
     caller: &Caller,
     context: &Context,

@@ -46,7 +46,8 @@ pub(crate) async fn start(
     body: &[u8],
 ) -> Option<BoxFuture<'static, Option<Response>>> {
     let request = wire::produce::request(body, caller.version)?;
-    // The client has abandoned this request, and may have sent newer records on another connection.
+    // Drop the request if the client wanted a response but has disconnected. The client has given
+    // up on the request, and may have sent newer records on another connection.
     if request.acks != 0 && caller.peer.is_gone.load(Ordering::Relaxed) {
         return None;
     }
@@ -175,8 +176,8 @@ impl BatchProposer<'_> {
         partition: i32,
         bytes: &[u8],
     ) -> BoxFuture<'static, Stored> {
-        // Do not track an overlong name: no such topic exists, and the connection would keep the
-        // name in memory.
+        // Do not track a batch whose topic name is too long. No such topic exists, and tracking the
+        // batch would keep the long name in memory.
         let sequence = wire::decode::claimed_sequence(bytes)
             .filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX && !message_sets::is_one(bytes));
         let batch = sequence.map(
@@ -223,8 +224,8 @@ impl BatchProposer<'_> {
         if !is_compressed {
             return wire::decode::batch(bytes, keeps_times, &mut self.budget);
         }
-        // A few bytes can take long to decompress, so a namespace gets only its share of the
-        // threads.
+        // Even a small batch can take long to decompress, so limit each namespace to its share of
+        // the threads.
         let thread = self
             .caller
             .gateway

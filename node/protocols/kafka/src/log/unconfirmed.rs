@@ -30,8 +30,9 @@ struct Batches {
 impl Unconfirmed {
     /// Registers a batch, and returns whether it follows an unconfirmed one.
     ///
-    /// A partition lets an unknown producer start at any sequence number. If the first of several
-    /// pipelined batches fails, the next must not be mistaken for that start.
+    /// A partition accepts any sequence number in the first batch from an unknown producer. If the
+    /// first of several pipelined batches fails, the partition must not accept the second one as
+    /// the producer's first.
     pub(super) fn begin(&self, lane: Lane, sequence: u32) -> bool {
         let mut all = self.0.lock();
         if all.len() > REQUEST_PARTITIONS_MAX {
@@ -46,9 +47,10 @@ impl Unconfirmed {
 
     /// Returns a batch's result as it is sent to the client. Must be called in response order.
     ///
-    /// A gap in the sequence numbers is retriable at first, because the missing batch has usually
-    /// just failed, here or on the former leader. On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka
-    /// would resend all unconfirmed batches under a new epoch, duplicating the stored ones.
+    /// A gap in the sequence numbers is at first reported as a retriable error. The missing batch
+    /// has usually just failed, here or on the former leader. If librdkafka got
+    /// `OUT_OF_ORDER_SEQUENCE_NUMBER` instead, it would resend all unconfirmed batches under a new
+    /// epoch, and duplicate those that were already stored.
     pub(super) fn end<T>(
         &self,
         lane: Lane,

@@ -37,12 +37,12 @@ const CONCURRENCY: usize = 64;
 const BACKOFF_MS: u64 = 1;
 const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
-/// The polling interval of a fetch that cannot acquire the ready messages. The interval doubles
-/// within this range. Such a fetch cannot wait for changes, since its own empty receives would wake
-/// it.
+/// The polling interval of a share fetch that sees ready messages but fails to lease any. The
+/// interval doubles within this range. Such a fetch cannot wait for a change notification instead,
+/// because its own failed attempts would trigger one.
 const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_secs(1);
-/// How often an idle fetch checks that the node still has its quorum and that the caller still has
-/// its grant.
+/// How often a waiting share fetch checks that the node still has its quorum, and that the caller
+/// still has permission to consume.
 const IDLE_CHECK: Duration = Duration::from_secs(10);
 /// How long to throttle a client whose share fetch found no records and cannot wait for any.
 const THROTTLE: Duration = Duration::from_millis(200);
@@ -127,8 +127,8 @@ pub(crate) async fn unsubscribe(
         Err(QueryError::Refused(_)) => return Ok(()),
         found => found?,
     };
-    // Older releases stored no identity. Without one, recognize a share group's subscription by its
-    // unusual backoff.
+    // Older releases did not store the subscription's identity. In that case, recognize a share
+    // group's subscription by its unusually short backoff, `BACKOFF_MS`.
     if identity.map_or(settings.backoff_last_ms == BACKOFF_MS, |known| {
         known == found
     }) {

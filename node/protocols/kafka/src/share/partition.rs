@@ -92,8 +92,8 @@ impl Source {
         }
     }
 
-    /// Leases up to `count` records and `bytes`, if any are ready. With `needs_one`, the first
-    /// record may exceed `bytes`.
+    /// Leases ready records, up to `count` records and `bytes` bytes. If `needs_one` is set, the
+    /// first record may exceed `bytes`.
     pub(super) async fn acquire(
         &self,
         caller: &Caller,
@@ -105,8 +105,8 @@ impl Source {
     ) -> Result<Option<Acquired>, Fault> {
         let service = caller.service();
         let queue = self.log.name.clone();
-        // If an earlier partition of this request already holds send budget, do not wait for more
-        // memory. Waiting could deadlock.
+        // Do not wait for response memory if the request already holds some for an earlier
+        // partition. Waiting could deadlock.
         let memory = caller.gateway.budgets().responses.share(&*caller.owner);
         let reserved = if needs_one {
             None
@@ -229,8 +229,9 @@ impl Source {
             visits_left = visits_left.checked_sub(held).ok_or(Code::InvalidRequest)?;
             is_stale |= held + gaps < count;
             for (offset, (first_token, _)) in leases.range(first..=last) {
-                // Kafka's release maps to a retry, since Quorate's release counts no attempt. A
-                // delay of 0 would select the subscription's backoff.
+                // Map Kafka's release to Quorate's retry, because Quorate's release would not count
+                // an attempt. Use a delay of 1 ms, because 0 would select the subscription's
+                // backoff.
                 let (outcome, delay_ms, reason) =
                     match types[(offset - first) as usize % types.len()] {
                         GAP | ACCEPT => (Outcome::Ack, 0, ""),
@@ -282,6 +283,8 @@ impl Source {
 /// response.
 type LeaseList = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
 
+/// Returns a function that encodes as many leased messages as fit in `bytes`, and records all
+/// leases in `noted`. If `needs_one` is set, the first message always fits.
 fn response_encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: LeaseList) -> Encode {
     let base = log.bounds.base;
     let has_append_times = Configs::of(log).has_append_times();

@@ -35,8 +35,8 @@ impl End {
     }
 }
 
-/// Caches the last known start and end offsets of each partition. If a shard goes down later, a
-/// running group can still complete its next rebalance.
+/// Caches the last known start and end offsets of each partition. With them, a running group can
+/// complete its next rebalance even if a partition's shard is down.
 #[derive(Default)]
 pub(crate) struct KnownEnds(BTreeMap<EndKey, End>);
 

@@ -1,4 +1,4 @@
-//! Topics' names and ids, their cached metadata, and those that must not be auto-created.
+//! Topic names and ids, the cache of topic metadata, and the topics that must not be auto-created.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,10 +61,12 @@ const TOPICS_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WithholdReason {
-    /// The topic was deleted. Clients that still use it would otherwise recreate it at once.
+    /// The topic was deleted. If it were not withheld, clients that still use it would recreate it
+    /// at once.
     Deleted,
-    /// An explicit creation was refused. Otherwise the client would continue with an auto-created
-    /// topic, and that topic's default settings may delete the client's records.
+    /// An explicit request to create the topic was refused. If the topic were not withheld, the
+    /// client would continue with an auto-created topic, whose default settings may delete the
+    /// client's records.
     Refused,
 }
 

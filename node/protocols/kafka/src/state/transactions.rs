@@ -20,8 +20,8 @@ pub(crate) struct Deadlines(Mutex<BTreeMap<Key, Instant>>);
 
 impl Deadlines {
     pub(crate) fn add(&self, key: Key, in_ms: u64) {
-        // Wait at least one interval. By then, the request that commits or aborts the transaction
-        // has usually finished the job itself.
+        // Wait at least `CHECK_INTERVAL`. By then, the request that commits or aborts the
+        // transaction has usually completed it, and the check has nothing to do.
         let at = Instant::now() + Duration::from_millis(in_ms).max(CHECK_INTERVAL);
         self.0
             .lock()

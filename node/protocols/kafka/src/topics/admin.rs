@@ -53,7 +53,7 @@ fn deadline(timeout_ms: i32) -> Instant {
     Instant::now() + WAIT_MAX.min(Duration::from_millis(timeout_ms.max(0) as u64))
 }
 
-pub(crate) async fn create_by_default(caller: &Caller, name: &str) -> Result<(), Fault> {
+pub(crate) async fn auto_create(caller: &Caller, name: &str) -> Result<(), Fault> {
     if withheld::is_withheld(caller, name).await? {
         return Err(Code::UnknownTopicOrPartition.into());
     }
@@ -214,7 +214,7 @@ async fn grow_namespace(caller: &Caller, context: &Context, partitions: u32) -> 
         );
         if fault.code == Code::TopicAuthorizationFailed { Fault::new(Code::PolicyViolation, advice) } else { fault }
     })?;
-    // Wait until the namespace's home shard learns of the partitions that shard 0 has added.
+    // Shard 0 has added the partitions. Wait until the namespace's home shard knows of them.
     let deadline = Instant::now() + CALL_TIMEOUT;
     while caller.service().partition_shards(context).await?.len() < partitions as usize {
         if Instant::now() >= deadline {

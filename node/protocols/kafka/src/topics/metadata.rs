@@ -45,8 +45,8 @@ fn cluster_id(caller: &Caller) -> StrBytes {
         .into()
 }
 
-/// The broker that is reported as controller: the home shard's leader, if known. Any node forwards
-/// administrative requests, so the choice only saves a hop.
+/// The broker to report as controller: the leader of the namespace's home shard, if known. Any node
+/// would work, because all forward administrative requests, but naming the leader saves a hop.
 fn controller(caller: &Caller, view: &View) -> BrokerId {
     let me = || broker_id(caller.service().member_id().map_or(0, |it| it.node_id));
     view.leader(caller.home_shard())

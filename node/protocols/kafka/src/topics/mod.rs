@@ -44,8 +44,8 @@ pub(crate) async fn list(
 }
 
 /// Looks up a topic's queue. Returns `None` if the queue is missing or hidden from the caller.
-/// While the namespace is moving, returns an error instead, because clients drop their buffered
-/// records for a missing topic.
+/// While the namespace is moving, returns an error instead of `None`. Clients would drop their
+/// buffered records if the topic were reported as missing.
 pub(crate) fn find_log(
     service: &Service,
     context: &Context,
@@ -130,7 +130,8 @@ pub(crate) async fn names_in_replicas(
         let topics = list(caller.service(), &context, None)
             .await
             .unwrap_or_default();
-        // Ignore an exhausted work budget here; the request's next charge fails instead.
+        // Ignore the error if this exceeds the request's work limit. The next call to
+        // `charge_steps` then fails.
         drop(caller.charge_steps(topics.len() / 4).await);
         let mut known = caller.gateway.topics.0.lock();
         for topic in topics {

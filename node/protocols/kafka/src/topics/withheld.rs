@@ -1,5 +1,5 @@
-//! Tracks topics that temporarily must not be auto-created. A refused creation is stored in the
-//! namespace, or in memory if that fails.
+//! Tracks topics that temporarily must not be auto-created. When a topic's creation is refused,
+//! that fact is stored in the namespace's KV store, or kept in memory if the write fails.
 
 use quorate_machine::command::{Put, REFUSED_TOPIC_PREFIX};
 use quorate_service::Context;
@@ -14,7 +14,7 @@ fn refusal_key(topic: &str) -> String {
     REFUSED_TOPIC_PREFIX.to_owned() + &ledger::hash_name(topic)
 }
 
-async fn write(caller: &Caller, context: &Context, put: Put) -> bool {
+async fn try_write_key(caller: &Caller, context: &Context, put: Put) -> bool {
     let write = LedgerWrite {
         needs_space: !put.delete,
         puts: vec![put],
@@ -26,7 +26,7 @@ async fn write(caller: &Caller, context: &Context, put: Put) -> bool {
 pub(super) async fn record_refusal(caller: &Caller, topic: &str) {
     if let Ok(context) = caller.admit_caught_up().await
         && caller.service().deletes_refused_topics(&context)
-        && write(
+        && try_write_key(
             caller,
             &context,
             Put {
@@ -48,7 +48,7 @@ pub(super) async fn record_refusal(caller: &Caller, topic: &str) {
 /// Clears a stored refusal once the topic has been created.
 pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &str) {
     if let Ok(Some(entry)) = caller.service().ledger_entry(context, &refusal_key(topic)) {
-        write(
+        try_write_key(
             caller,
             context,
             Put {

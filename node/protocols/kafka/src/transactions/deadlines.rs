@@ -20,7 +20,7 @@ pub(crate) async fn deadline_loop(gateway: Arc<GatewayState>) {
         let led = gateway.service.led_shards();
         searched.retain(|known| led.contains(known));
         for term in led {
-            if !searched.contains(&term) && scan_shard(&gateway, term.0).await.is_ok() {
+            if !searched.contains(&term) && schedule_unfinished(&gateway, term.0).await.is_ok() {
                 searched.push(term);
             }
         }
@@ -38,8 +38,9 @@ pub(crate) async fn deadline_loop(gateway: Arc<GatewayState>) {
     }
 }
 
-/// Finds the unfinished transactions of a shard whose leader this node has just become.
-async fn scan_shard(gateway: &GatewayState, shard: u32) -> Result<(), Fault> {
+/// Schedules a check for each unfinished transaction in a shard. Called when this node has become
+/// the shard's leader.
+async fn schedule_unfinished(gateway: &GatewayState, shard: u32) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = ledger::prefix(KIND);
     for namespace in service.ledger_namespaces(shard, &prefix).await? {

@@ -1,9 +1,10 @@
 //! The transaction coordinator, which runs on the leader of the namespace's home shard (guarantee
 //! P15).
 //!
-//! Each transactional id has a state in the ledger, which every request reads and conditionally
-//! writes. A single write decides a transaction. Any request that finds a decision completes it, so
-//! no lock is needed, and a new leader only has to rebuild the deadlines.
+//! Each transactional id has a state in the `ledger`. Every request reads that state, and writes it
+//! only if it has not changed. A single write decides whether a transaction commits or aborts. Any
+//! request that finds a decided transaction applies the decision to its partitions and groups. No
+//! lock is needed, and a new leader only has to rebuild the deadlines.
 
 pub(crate) mod admin;
 mod deadlines;
@@ -73,8 +74,9 @@ struct State {
     producer: i64,
     #[prost(int32, tag = "3")]
     epoch: i32,
-    /// The previous epoch, if it was fenced without a new producer taking over. The fenced producer
-    /// may then ask for the current epoch.
+    /// The previous producer epoch. Set only if the epoch was raised without a new producer taking
+    /// over, as after a timeout. The producer with the previous epoch may then ask for the current
+    /// one.
     #[prost(int32, optional, tag = "4")]
     former_epoch: Option<i32>,
     #[prost(int32, tag = "5")]

@@ -58,7 +58,7 @@ pub(crate) async fn resolve_loop(gateway: Arc<GatewayState>) {
         for (shard, term) in gateway.service.led_shards() {
             let key = (shard, term, revision);
             let began = Instant::now();
-            if !searched.contains_key(&key) && scan_shard(&gateway, shard).await.is_ok() {
+            if !searched.contains_key(&key) && report_open_in_shard(&gateway, shard).await.is_ok() {
                 searched.insert(
                     key,
                     Instant::now() + (PAUSE_FACTOR * began.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX),
@@ -68,7 +68,7 @@ pub(crate) async fn resolve_loop(gateway: Arc<GatewayState>) {
     }
 }
 
-async fn scan_shard(gateway: &Arc<GatewayState>, shard: u32) -> Result<(), Fault> {
+async fn report_open_in_shard(gateway: &Arc<GatewayState>, shard: u32) -> Result<(), Fault> {
     let mut names = gateway.service.ledger_namespaces(shard, "").await?;
     // Filter by the catalogue, because every shard lists the namespace `default`.
     let catalogue = gateway.service.directory().catalogue();
@@ -76,12 +76,15 @@ async fn scan_shard(gateway: &Arc<GatewayState>, shard: u32) -> Result<(), Fault
     names.sort_by(|one, other| split(one).cmp(&split(other)));
     let mut result = Ok(());
     for partitions in Vec::from_iter(names.chunk_by(|one, other| split(one).0 == split(other).0)) {
-        result = result.and(scan_namespace(gateway, partitions).await);
+        result = result.and(report_open_in_namespace(gateway, partitions).await);
     }
     result
 }
 
-async fn scan_namespace(gateway: &Arc<GatewayState>, partitions: &[String]) -> Result<(), Fault> {
+async fn report_open_in_namespace(
+    gateway: &Arc<GatewayState>,
+    partitions: &[String],
+) -> Result<(), Fault> {
     let service = &gateway.service;
     let namespace = split(&partitions[0]).0;
     let mut open = Vec::new();

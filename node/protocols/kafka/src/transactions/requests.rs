@@ -119,13 +119,13 @@ impl Transaction {
     }
 }
 
-/// Limits the offset that each shard adds to its producer ids, so that the ids stay exact in
-/// JavaScript.
+/// Each shard adds a constant to its producer ids. That constant stays below this limit, so that
+/// JavaScript numbers can represent the ids exactly.
 const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
 /// Allocates a producer id from a new KV version, obtained by deleting an absent key. KV versions
 /// never repeat in a namespace, even after a restore.
-async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
+async fn allocate_producer_id(caller: &Caller, context: &Context) -> Result<i64, Fault> {
     let puts = vec![Put {
         key: ledger::prefix("producer"),
         delete: true,
@@ -141,8 +141,8 @@ async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> 
             },
         )
         .await?;
-    // Add an offset derived from the shard's identity. Before format version 7, a data shard that
-    // is recreated after a restore repeats its KV versions.
+    // Add a constant derived from the shard's identity, so that producer ids do not repeat. Before
+    // format version 7, a data shard that is recreated after a restore reuses its KV versions.
     let catalogue = caller.service().directory().catalogue();
     let identity = catalogue
         .layout
@@ -156,7 +156,7 @@ pub(crate) async fn init_producer_id(
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let done = match &request.transactional_id {
-        Some(id) => init(caller, id, &request)
+        Some(id) => init_transactional_id(caller, id, &request)
             .await
             .map_err(to_client_error(caller, 4)),
         None => {
@@ -167,7 +167,7 @@ pub(crate) async fn init_producer_id(
                     Need::To(Permission::Publish, Subject::Some),
                 );
                 permitted.map_err(|_| Code::ClusterAuthorizationFailed)?;
-                Ok((new_producer(caller, &context).await?, 0))
+                Ok((allocate_producer_id(caller, &context).await?, 0))
             };
             // Make the client retry on the same node: without a transactional id, it has no
             // coordinator to look for.
@@ -190,7 +190,7 @@ pub(crate) async fn init_producer_id(
     })
 }
 
-async fn init(
+async fn init_transactional_id(
     caller: &Caller,
     id: &str,
     request: &InitProducerIdRequest,
@@ -227,7 +227,7 @@ async fn init(
     // Allocate a new producer id before the epochs run out. The highest epoch is reserved for
     // fencing.
     if !own.exists() || own.state.epoch >= i32::from(i16::MAX) - 1 {
-        own.state.producer = new_producer(caller, &own.context).await?;
+        own.state.producer = allocate_producer_id(caller, &own.context).await?;
         own.state.epoch = 0;
         own.state.former_epoch = None;
         own.state.set_phase(Phase::Empty);
@@ -335,8 +335,9 @@ pub(crate) async fn add_offsets(
     })
 }
 
-/// Stores a transaction's offsets. `serial` records the transaction of the first attempt, so that a
-/// retry cannot land in a later transaction.
+/// Stores the offsets of a `TxnOffsetCommit` request as pending. The first attempt saves the
+/// transaction's serial number in `serial`. A retry fails if that number has changed, so it cannot
+/// add the offsets to a later transaction.
 async fn store_offsets(
     caller: &Caller,
     request: &TxnOffsetCommitRequest,

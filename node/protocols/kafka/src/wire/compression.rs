@@ -42,8 +42,9 @@ pub(super) fn decompress(
     }
 }
 
-/// Decompresses gzip into `out`, and returns the length as [`decompress_snappy`] does. Empty blocks
-/// take time to read, so a stream that is mostly padding is treated as truncated.
+/// Decompresses gzip into `out`, and returns the length as [`decompress_snappy`] does. Empty gzip
+/// blocks cost time but produce no output. A stream whose input is far larger than its output is
+/// therefore treated as truncated.
 fn decompress_gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let mut decoder = flate2::bufread::MultiGzDecoder::new(bytes.take(GZIP_PADDING_BYTES as u64));
     while out.len() <= bytes_max {

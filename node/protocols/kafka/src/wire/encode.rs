@@ -138,8 +138,9 @@ impl Writer {
         );
     }
 
-    /// Moves the client on to offset `next`, unless the last record already does. Writes a commit
-    /// marker for that, because many clients do not advance past an empty batch.
+    /// Makes the client continue at offset `next`, by writing a commit marker at the offset before
+    /// it. Writes nothing if the client would continue there anyway. An empty batch would not work,
+    /// because many clients do not advance past one.
     pub fn skip_to(&mut self, from: u64, next: u64) {
         if next > self.next.max(from) {
             let marker = Record {

@@ -15,7 +15,8 @@ use crate::limits::BATCH_BYTES_MAX;
 /// a record batch.
 const FORMAT_AT: usize = 16;
 /// The decompression budget charged for each compressed message in a message set, except the first.
-/// A decoder may zero 4 MiB of memory for one byte of input.
+/// The charge covers the decoder's setup, which may zero 4 MiB of memory even for one byte of
+/// input.
 const FURTHER_FRAME_BYTES: usize = 1 << 20;
 
 /// Whether these records are in format 0 or 1.

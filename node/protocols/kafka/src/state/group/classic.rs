@@ -153,8 +153,9 @@ impl LiveGroup {
         match (self.phase, is_same, replaced.is_some()) {
             (Phase::Stable, true, true) => {
                 self.mark_dirty();
-                // Before `JoinGroup` version 9, do not tell a restarted group leader that it leads.
-                // It would compute new assignments, and cannot be told to skip that.
+                // Before `JoinGroup` version 9, do not tell a restarted group leader that it is the
+                // leader. It would compute new assignments, and those versions have no flag to make
+                // it skip that step.
                 let joined = self.join_response(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
                 let joined = if skips_assignment {
@@ -242,7 +243,9 @@ impl LiveGroup {
         }
     }
 
-    fn rebalance_timeout(&self) -> Instant {
+    /// The deadline for a rebalance phase that starts now. It is based on the longest rebalance
+    /// timeout among the members.
+    fn new_phase_deadline(&self) -> Instant {
         self.now
             + millis(
                 self.group
@@ -265,7 +268,7 @@ impl LiveGroup {
         if !matches!(self.phase, Phase::Joining { .. }) {
             self.phase = Phase::Joining {
                 earliest: self.now,
-                latest: self.rebalance_timeout(),
+                latest: self.new_phase_deadline(),
             };
         }
     }
@@ -330,7 +333,7 @@ impl LiveGroup {
         let Some(first) = self.waiters.joining.keys().next() else {
             self.phase = Phase::Joining {
                 earliest: self.now,
-                latest: self.rebalance_timeout(),
+                latest: self.new_phase_deadline(),
             };
             return;
         };
@@ -338,7 +341,7 @@ impl LiveGroup {
             self.group.leader.clone_from(first);
         }
         self.group.protocol = self.choose_protocol();
-        self.phase = Phase::Syncing(self.rebalance_timeout());
+        self.phase = Phase::Syncing(self.new_phase_deadline());
         self.group.generation += 1;
         for (id, waiter) in std::mem::take(&mut self.waiters.joining) {
             drop(self.touch(&id, None));
