@@ -493,8 +493,8 @@ fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v
         .collect()
 }
 
-/// Whether every voter of a shard that underwent recovery has responded. The catalogue cannot tell,
-/// because it still lists the lost nodes, which no longer vote.
+/// Whether a shard has been through a recovery, and all its current voters have responded. The
+/// catalogue cannot answer this, because it still lists the lost nodes, which no longer vote.
 fn all_voters_of_recovered_shard_responded(all: &[NodeStatus], shard: u32) -> bool {
     let replicas = || {
         all.iter()

@@ -21,13 +21,13 @@ struct Decompressor {
     memory: Share,
     threads: Share,
     /// Memory permits for the last decompressed batch. They are held until the next batch is read.
-    /// By then, admission control has charged the previous batch to its own budget.
+    /// By then, admission control has charged the earlier batch to the admission budget.
     held: Vec<Permit>,
 }
 
-/// Whether `owner` has enough read-ahead memory left for a new stream to send compressed batches. A
-/// compressed batch holds that memory for as long as it waits for a rate limit. Uncompressed
-/// batches need none.
+/// Whether `owner` has enough of the read-ahead memory budget left for a new publish stream to send
+/// compressed batches. A decompressed batch is charged to that budget for as long as it waits for a
+/// rate limit. Batches that are sent uncompressed do not use the budget.
 pub(super) fn has_decompression_memory(budgets: &RequestBudgets, owner: &str) -> bool {
     (budgets.read_ahead.share(owner)).fits(4 * compressed::PLAIN_BYTES_MAX)
 }
@@ -37,7 +37,8 @@ fn overloaded() -> Status {
     Failure::new(Description::new(Reason::Overloaded, text)).into()
 }
 
-/// Replaces each compressed batch by its content, within the owner's share of the budgets.
+/// Decompresses each compressed batch of a publish stream. The memory and threads for that are
+/// charged to `owner`.
 pub(super) fn decompressed(
     requests: Requests<PublishRequest>,
     budgets: &RequestBudgets,

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::credentials::{connection, credentials};
 use super::status::Failure;
-use super::{Api, convert, large_stream, request_stream, requests, settings};
+use super::{Api, convert, convert_requests, large_stream, request_stream, settings};
 
 #[tonic::async_trait]
 impl Consumer for Api {
@@ -40,7 +40,12 @@ impl Consumer for Api {
         let share = self.count_connection(&context, connection)?;
         let events = self
             .0
-            .consume_with(&context, attach, needs_leases, requests(stream, request_in))
+            .consume_with(
+                &context,
+                attach,
+                needs_leases,
+                convert_requests(stream, request_in),
+            )
             .await;
         let responses = events.map_err(Failure::from)?.map(move |event| {
             let _held = &share;

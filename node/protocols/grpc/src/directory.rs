@@ -27,6 +27,7 @@ pub fn server(service: Service) -> DirectoryServer<Api> {
 }
 
 impl Api {
+    /// The node's directory. Fails unless this node is a member of the cluster `cluster_id`.
     fn checked_directory(&self, cluster_id: &[u8]) -> Result<&Directory, Status> {
         match self.0.is_member() && self.0.directory().is_cluster(cluster_id) {
             true => Ok(self.0.directory()),

@@ -97,13 +97,15 @@ type Layers = Stack<
 #[derive(Clone)]
 pub struct Api(Service);
 
+/// Swaps in the real body of a streaming response, and adds a reason code to an error that was
+/// raised before the handler ran.
 fn finish_response(answer: Answer) -> Answer {
     status::with_reason(large_stream::replace_body(answer))
 }
 
 /// Converts a request stream for the service layer. Decoding errors are passed on, and a client
 /// disconnect ends the stream.
-fn requests<R, T>(
+fn convert_requests<R, T>(
     stream: Requests<R>,
     read: impl Fn(R) -> Result<T, Failure>,
 ) -> impl Stream<Item = Result<T, Failure>> {

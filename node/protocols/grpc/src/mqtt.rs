@@ -153,8 +153,9 @@ fn session_lost_event() -> v1::MqttSessionEvent {
     }
 }
 
-/// The event stream of an opened MQTT session. After another connection takes over the session, the
-/// stream stays open. The new connection waits until the old one closes the stream.
+/// The event stream of an opened MQTT session. If another connection takes over the session, the
+/// server sends an event but leaves this stream open. The new connection waits until the old one
+/// has closed the stream.
 fn session_events(opened: Opened) -> Events {
     let subscriptions = opened.subscriptions.into_iter();
     let subscriptions = subscriptions.map(|it| v1::MqttSubscription {

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::compressed::{decompressed, has_decompression_memory};
 use super::credentials::{connection, credentials};
 use super::status::Failure;
-use super::{Api, convert, request_stream, requests};
+use super::{Api, convert, convert_requests, request_stream};
 
 #[tonic::async_trait]
 impl Producer for Api {
@@ -38,7 +38,7 @@ impl Producer for Api {
         let queue = open.queue.clone();
         let share = self.count_connection(&context, connection)?;
         let stream = decompressed(stream, self.0.request_budgets(), context.owner());
-        let batches = requests(stream, |request: v1::PublishRequest| {
+        let batches = convert_requests(stream, |request: v1::PublishRequest| {
             match request.request {
                 Some(Req::Batch(batch)) => Ok(batch_in(batch)),
                 Some(Req::Open(_) | Req::CompressedBatch(_)) | None => {

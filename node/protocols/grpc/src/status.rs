@@ -467,7 +467,7 @@ mod tests {
 
     /// Finds a reason's rows in the Markdown tables of `page`, and returns their cells except the
     /// first.
-    fn row<'a>(page: &'a str, reason: &str) -> Vec<&'a str> {
+    fn cells_of_reason<'a>(page: &'a str, reason: &str) -> Vec<&'a str> {
         let begin = format!("| `{reason}` | ");
         let rows = page.lines().filter(|line| line.starts_with(&begin));
         rows.flat_map(|line| line.split('|').map(str::trim).skip(2))
@@ -495,7 +495,7 @@ mod tests {
             "there is a sample of each"
         );
         for (reason, details) in given {
-            let row = row(&page, reason.name());
+            let row = cells_of_reason(&page, reason.name());
             let [status, named, ..] = row[..] else {
                 panic!("{} is not on the page", reason.name())
             };

@@ -85,7 +85,7 @@ impl Api {
     }
 }
 
-fn counts(request: &v1::TransactRequest) -> Counts {
+fn count_items(request: &v1::TransactRequest) -> Counts {
     Counts {
         require: request.require.len(),
         settle: request.settle.len(),
@@ -109,7 +109,7 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
     request
         .require
         .pop_if(|last| matches!(last.condition, Some(Wanted::Joins(_))));
-    counts(&request).check()?;
+    count_items(&request).check()?;
     let bytes = request.encoded_len();
     let v1::TransactRequest {
         producer,

@@ -251,8 +251,8 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
                 found = queue.subs.into_iter().find(|sub| sub.name == "default");
                 false
             };
-            // The listing starts after a given name. Use `name` without its last character, which
-            // sorts shortly before `name`.
+            // A queue listing returns only the names after a given one. To include `name`, start
+            // after `name` minus its last character, which sorts shortly before it.
             let after = name[..name.floor_char_boundary(name.len().saturating_sub(1))].to_owned();
             let wanted = Selection {
                 after,

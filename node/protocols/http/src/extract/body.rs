@@ -77,7 +77,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
             return Err(problem.status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
         }
         let owner = head.extensions.get().map_or("", |Owner(name)| name);
-        let (bytes, memory) = receive(body, MAX, owner, node).await?;
+        let (bytes, memory) = read_within_limits(body, MAX, owner, node).await?;
         Ok(Self {
             headers: head.headers,
             bytes,
@@ -86,7 +86,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
     }
 }
 
-async fn receive(
+async fn read_within_limits(
     body: Body,
     bytes_max: usize,
     owner: &str,
@@ -120,8 +120,8 @@ async fn receive(
         append_in_time(&mut upload, &chunk)
             .await
             .map_err(overloaded)?;
-        // Do not count the wait for memory against the client, and extend the deadline for each
-        // byte received.
+        // Extend the deadline by the time spent waiting for memory, which is not the client's
+        // fault. Also extend it in proportion to the bytes received.
         deadline += began.elapsed();
         deadline += Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
     }

@@ -117,7 +117,8 @@ pub fn etag(tag: impl std::fmt::Display) -> [(HeaderName, String); 1] {
     [(ETAG, format!("\"{tag}\""))]
 }
 
-/// The request's `Idempotency-Key`, with a fingerprint of `parts` that a retry must match.
+/// The request's `Idempotency-Key`, with a fingerprint that a retry must match. `parts` are the
+/// pieces of the request that are hashed into the fingerprint.
 pub fn idempotency<'a>(
     caller: &Caller,
     headers: &HeaderMap,

@@ -17,14 +17,16 @@ const PUBLISH_ROUTE: &str = "/v1/queues/{queue}/messages";
 #[derive(Clone, Copy)]
 pub struct EnteredByKey;
 
-/// The partition of a keyed publish. `None` if the request should go to its `target` as usual.
+/// If the request publishes a message with a key, returns the key's partition as the new target.
+/// `None` if the request should go to `target` as usual.
 pub fn of(node: &Node, route: &str, request: &Request, target: &Target) -> Option<Target> {
     let Target::Namespace(namespace) = target else {
         return None;
     };
     let headers = request.headers();
     let has_key = ["quorate-key", "quorate-key-base64"].map(|name| headers.contains_key(name));
-    // A request with an idempotency key stays at partition 0, so that a retry finds the stored key.
+    // A request with an `Idempotency-Key` stays at partition 0, so that a retry finds the record of
+    // the first attempt there.
     if !has_key.contains(&true)
         || (route, request.method()) != (PUBLISH_ROUTE, &Method::POST)
         || headers.contains_key("idempotency-key")

@@ -31,8 +31,8 @@ pub fn cors(origins: &[String]) -> Option<CorsLayer> {
 }
 
 /// Checks the `Host` header to prevent DNS rebinding, where a web site points its own name at this
-/// node. Such a site has no credentials, so only a cluster without users is at risk. Unless the
-/// port is on loopback, the check applies only if host names are configured.
+/// node. Such a site has no credentials, so only a cluster without users is at risk. The check
+/// applies if the port listens on loopback, or if `--http-hosts` is set.
 pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
     let hosts = &port.settings.hosts;
     let Some(host) = headers

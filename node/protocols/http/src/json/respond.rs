@@ -41,8 +41,8 @@ pub fn reserve(service: &Service, context: &Context, bytes: usize) -> Result<Opt
     Ok((bytes > SHORT_BYTES_MAX).then(acquire).transpose()?)
 }
 
-/// A response buffer that holds its send budget permit until it is freed. Even the last chunk keeps
-/// the whole buffer alive.
+/// A response buffer, with its permit from the send budget. The permit is released only when the
+/// whole buffer is freed, since even one unsent chunk keeps the buffer in memory.
 struct Reserved {
     bytes: Bytes,
     _permit: Option<Permit>,

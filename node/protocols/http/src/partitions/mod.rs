@@ -77,8 +77,9 @@ impl Caller {
         Question::new(self.service(), namespace, effect, answer_here, send)
     }
 
-    /// Builds a per-partition request. `answer` serves the partitions that this node leads, and
-    /// other leaders get the caller's own request with `body` as its body.
+    /// Builds a [`Question`] that repeats the caller's request in other partitions. For a partition
+    /// that this node leads, `answer` runs locally. For any other, the caller's HTTP request is
+    /// sent to the leader, with `body` as its body.
     pub fn forwarding_question<T, A>(
         &self,
         body: Bytes,

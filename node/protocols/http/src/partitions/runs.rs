@@ -36,7 +36,8 @@ pub async fn locate(
 /// partition, or that the workflow is not partitioned.
 pub async fn partitions(caller: &Caller, workflow: &str) -> Result<u32> {
     let service = caller.service();
-    // This checks the permission, and makes sure that the local state is current.
+    // With an empty run id, this checks only that the workflow exists and that the caller may
+    // access it. It also makes sure that the local state is current.
     service
         .locate_run(&caller.context, workflow, "", false)
         .await?;

@@ -10,7 +10,7 @@ use crate::extract::{Caller, JsonBody};
 type Fields = JsonBody<Map<String, Value>>;
 
 pub(super) async fn level(caller: Caller, params: Params) -> Result<Json<Value>> {
-    let level = read(&caller, &params)
+    let level = read_config(&caller, &params)
         .await?
         .level
         .ok_or_else(|| no_level_error(&params))?;
@@ -37,7 +37,7 @@ pub(super) async fn delete_level(caller: Caller, params: Params) -> Result<Json<
 }
 
 pub(super) async fn mode(caller: Caller, params: Params) -> Result<Json<Value>> {
-    let mode = read(&caller, &params)
+    let mode = read_config(&caller, &params)
         .await?
         .mode
         .ok_or_else(|| no_mode_error(&params))?;
@@ -78,7 +78,7 @@ fn require_only_field<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<
     }
 }
 
-async fn read(caller: &Caller, params: &Params) -> Result<Config> {
+async fn read_config(caller: &Caller, params: &Params) -> Result<Config> {
     let Some(name) = params.segment("subject") else {
         return Ok(with_defaults(
             caller.service().schema_config(&caller.context).await?,

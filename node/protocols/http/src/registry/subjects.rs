@@ -171,8 +171,8 @@ pub(super) async fn delete(caller: Caller, params: Params) -> Result<Json<Value>
     match (done.await.map_err(Error::from), number) {
         (Ok(numbers), None) => Ok(Json(numbers.into())),
         (Ok(_), Some(number)) => Ok(Json(number.into())),
-        // Adding 2 turns a subject's error codes for "soft-deleted" and "not soft-deleted" into a
-        // version's.
+        // The error codes for "soft-deleted" and "not soft-deleted" refer to a subject. The
+        // corresponding codes for a version are higher by 2.
         (Err(Error::Coded(code @ (40404 | 40405), message)), Some(_)) => {
             Err(Error::new(code + 2, message))
         }

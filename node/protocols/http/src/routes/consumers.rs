@@ -18,8 +18,8 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![list_consumers, subscription_consumers, list_producers];
 
-/// A page of consumers ends once it has at least this many. The consumers of one queue are never
-/// split across pages.
+/// A page of the consumer list ends once it has at least this many consumers. The consumers of one
+/// queue are never split across pages.
 const CONSUMERS_PER_PAGE: u64 = 500;
 
 #[derive(Serialize, Deserialize)]

@@ -303,8 +303,8 @@ async fn write_if_match(
         .service()
         .keys(&caller.context, std::slice::from_ref(&put.key))
         .await?;
-    // If the key is absent, require version `u64::MAX`, which never matches. Sending the write
-    // anyway lets a retry with an idempotency key get its original result.
+    // If the key is absent, require version `u64::MAX`, which never matches. The write is sent
+    // although it must fail, so that a retry with an idempotency key gets its original result.
     write_at_version(
         caller,
         headers,
@@ -315,8 +315,8 @@ async fn write_if_match(
     .await
 }
 
-/// Writes or deletes a key, requiring `version` if one is given. `condition` stands for the
-/// request's precondition in the idempotency fingerprint.
+/// Writes or deletes a key. If `version` is given, the key must have that version. `condition` is a
+/// text form of the request's precondition, which goes into the idempotency fingerprint.
 async fn write_at_version(
     caller: &Caller,
     headers: &HeaderMap,

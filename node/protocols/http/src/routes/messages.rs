@@ -317,8 +317,8 @@ async fn show_message(
             )
         }));
     }
-    // Read the message last. The send budget does not cover it yet, so the request must not wait
-    // for anything else while holding it.
+    // Read the message last. Its memory is not charged to the send budget yet, so the request must
+    // not hold the message while it waits for anything else.
     let stored = read_stored(&caller, &queue, position).await?;
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();
@@ -379,6 +379,7 @@ async fn cancel(caller: Caller, place: Place) -> Result<StatusCode> {
     set_due(caller, place, 0).await
 }
 
+/// Sets the time at which a delayed message is due. A time of 0 cancels the message.
 async fn set_due(
     caller: Caller,
     Path((queue, position)): Place,

@@ -27,8 +27,8 @@ pub const ROUTES: &[Route] = routes![list_queues, overview, namespace_rates, sub
 const QUEUES_DEFAULT: usize = 1000;
 const QUEUES_MAX: usize = 10_000;
 const ATTENTION_MAX: usize = 50;
-/// How old the oldest message must be, with nothing being acknowledged, before a backlog is
-/// reported as having no consumer, or as stalled.
+/// Thresholds for reporting a subscription as having no consumer, and as stalled. In both cases,
+/// its oldest message must be at least this old, and nothing is being acknowledged.
 const UNCONSUMED_AFTER_MS: u64 = 10_000;
 const STALLED_AFTER_MS: u64 = 60_000;
 

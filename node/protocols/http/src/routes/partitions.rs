@@ -123,8 +123,8 @@ where
     }
 }
 
-/// Adds partitions to the caller's namespace through the leader of shard 0. If the caller lacks the
-/// permission, fails with the given `refusal`.
+/// Adds partitions to the caller's namespace through the leader of shard 0. `refusal` is the error
+/// that reported too few partitions. It is returned if the caller may not add partitions.
 async fn extend_namespace(
     caller: &Caller,
     refusal: Problem,

@@ -255,8 +255,8 @@ async fn commit(
 }
 
 impl TransactRequest {
-    /// The partition that the request must be forwarded to: that of its leases. `None` if the
-    /// leases have no partition, or if the request already names a partition (`named`).
+    /// The partition of the transaction's leases, to which the request must be forwarded. `None` if
+    /// the leases have no partition, or if the request already names one in `named`.
     fn target_partition(&self, named: Option<u32>) -> Result<Option<u32>> {
         let required = self.require.iter().filter_map(|one| one.lease.as_ref());
         let mut leases = self.settle.iter().map(|one| &one.lease).chain(required);
@@ -279,9 +279,10 @@ impl TransactRequest {
             .action("add ?partition= with the leases' partition if that is intended"))
     }
 
-    /// Whether the transaction has the same meaning in any partition. Each partition has its own KV
-    /// store, so a key that all workers share would silently become several. Reply keys are safe,
-    /// because a reply is awaited in the partition of its request.
+    /// Whether the transaction has the same meaning in any partition. A KV write generally does
+    /// not: each partition has its own KV store, so a key that all workers share would silently
+    /// become one key per partition. Writing a reply key is safe, because the requester waits for
+    /// the reply in the partition of its request.
     fn is_portable(&self) -> bool {
         self.require.iter().all(|one| one.lease.is_some())
             && self.put.iter().all(|put| put.key.starts_with(REPLY_PREFIX))

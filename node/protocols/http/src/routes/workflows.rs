@@ -220,14 +220,14 @@ async fn start_run(
         ..Repeat::default()
     };
     respond_in_partition(caller, partition, repeat, move |caller| {
-        send(caller, run.clone(), message.clone(), None)
+        publish_to_run(caller, run.clone(), message.clone(), None)
     })
     .await
 }
 
 /// Publishes the message that starts a workflow run. With an `address`, the message signals,
 /// cancels or resumes the run instead.
-async fn send(
+async fn publish_to_run(
     caller: Caller,
     run: RunName,
     mut message: Message,
@@ -285,7 +285,8 @@ async fn send_to_run(
         content_type: "application/json".into(),
         ..Message::default()
     };
-    let answer = move |caller| send(caller, run.clone(), message.clone(), Some(address.clone()));
+    let answer =
+        move |caller| publish_to_run(caller, run.clone(), message.clone(), Some(address.clone()));
     respond_in_partition(caller, partition, repeat, answer).await
 }
 
