@@ -1,9 +1,10 @@
 //! Tokio tasks that run on the thread that woke them.
 //!
-//! A log entry passes through a dozen short tasks, and Tokio wakes another thread for most of these
-//! steps. When one *chained* task wakes another, the same thread polls that one next, without the
-//! scheduler. Code that may wait for the disk calls [`blocking`] first, which returns the waiting
-//! tasks to Tokio. See `docs/adr/014-standby.md`.
+//! A Raft log entry passes through a dozen short tasks, and Tokio wakes another thread for most of
+//! these steps. Tasks started with [`spawn`] are *chained*: when one wakes another, the same thread
+//! polls the woken task next, without the scheduler. Code that may wait for the disk calls
+//! [`blocking`] first, which hands the tasks queued on the thread back to Tokio. See
+//! `docs/adr/014-standby.md`.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -22,7 +23,8 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 use tokio::task::{JoinHandle, coop};
 
-/// After this many polls, the rest of a chain returns to Tokio, so that other tasks get their turn.
+/// A thread polls at most this many chained tasks in a row. It then hands the rest back to Tokio,
+/// so that other tasks get their turn.
 const POLLS_MAX: usize = 32;
 
 thread_local! {
@@ -68,7 +70,8 @@ struct Task {
 struct Slot {
     /// `None` during a poll and after completion.
     future: Option<BoxFuture<'static, ()>>,
-    /// Another thread tried to poll the task during a poll, so it must be woken again afterwards.
+    /// A second thread tried to poll the task while a poll was running. The task must be woken
+    /// again when the running poll ends.
     missed_turn: bool,
     is_cancelled: bool,
 }
@@ -192,8 +195,9 @@ impl Drop for Owner {
 
 impl Task {
     fn poll(self: &Arc<Self>) {
-        // Clear the flag with a swap, not a store, so that this poll sees the writes of earlier
-        // wakers. A waker that finds the flag already set schedules no further poll.
+        // Clear `is_scheduled` with a swap, not a store. A waker that found the flag set has
+        // scheduled no further poll, so this poll must see that waker's writes. The swap's acquire
+        // ordering ensures that.
         self.is_scheduled.swap(false, Ordering::AcqRel);
         let mut slot = self.slot.lock();
         let Some(mut future) = slot.future.take() else {

@@ -85,8 +85,8 @@ pub struct Config {
     /// The memory limit for partially received requests, in bytes.
     pub half_read_bytes_max: usize,
     /// Publishes and other writes that add data are rejected when the volume of the log or the
-    /// state has fewer free bytes than this. Unused pages in their files count as free. The reserve
-    /// is for operations that free space.
+    /// state has fewer free bytes than this. Unused pages in the log and state files count as free.
+    /// The reserved space is left for operations that free space.
     pub disk_reserve_bytes: u64,
     /// The maximum size of the log's memory map and of each state's memory map, in bytes. The space
     /// is only reserved, not allocated.
@@ -123,8 +123,8 @@ pub const MAP_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub const MAP_BYTES_MAX: u64 = 16 << 40;
 /// The minimum disk reserve, in bytes.
 pub const DISK_RESERVE_BYTES_MIN: u64 = 1024 * 1024;
-/// The minimum of `raft.log_stall_after`. It spans two checks of the log's progress. With a shorter
-/// time, every write would look like a stall.
+/// The minimum of `raft.log_stall_after`. It is long enough for two periodic checks of the log's
+/// progress. With a shorter time, every write would look like a stall.
 pub const LOG_STALL_AFTER_MIN: Duration = Duration::from_millis(500);
 
 /// The valid range of `raft.election_ms_max`. A shorter timeout expires before any network round
@@ -326,8 +326,8 @@ impl Config {
                 format!("must be at least {least}: acks and deletes also need disk space"),
             );
         }
-        // At a lower rate, the receiver of a snapshot could time out while waiting for the largest
-        // row.
+        // At less than 1 MiB/s, sending the largest row of a snapshot could take so long that the
+        // receiver times out.
         if (1..1 << 20).contains(&self.raft.snapshot_bytes_per_second) {
             return invalid(
                 "snapshot-rate",
@@ -418,7 +418,8 @@ impl Config {
         }
     }
 
-    /// Without an advertised address, the listen port must match the bootstrap entry.
+    /// Checks that the peer listen port matches the port in this node's bootstrap entry. Used when
+    /// no advertised peer address is set.
     fn check_bootstrap_port(&self) -> Result<(), Invalid> {
         let port = |addr: &str| split_addr(addr).map_or(0, |(_, port)| port);
         let listed = self.bootstrap.iter().find(|(name, _)| *name == self.name);

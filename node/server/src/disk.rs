@@ -16,8 +16,8 @@ use crate::config::Config;
 
 /// How often to check the data directory and its volume.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Limits a storage transaction to this fraction (1/n) of the memory map. A transaction needs new
-/// pages before it frees the old ones.
+/// Limits a storage transaction to this fraction (1/n) of the memory map. The map needs spare room,
+/// because a transaction allocates new pages before it frees the old ones.
 const MAP_DIVISOR: u64 = 16;
 
 /// The state gets this fraction (1/n) of the disk reserve, because settles and deletes mostly need

@@ -340,8 +340,9 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
     let directory = base.service.directory();
     let note_pod = || pod::record_uid(&dir, base.config.pod_uid.as_deref());
     match &first {
-        // The node learned of its removal before this start, so stop again. It might not rediscover
-        // the removal: if it is the only voter in its own membership, it polls nobody.
+        // Stop again if the node already learned of its removal before this start. It might not
+        // learn of the removal a second time: if its stored membership has no other voter, it
+        // contacts no other node.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
@@ -360,9 +361,9 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
         directory.mark_caught_up();
     };
     if first.is_none() {
-        // Record the pod only after shard 0 has confirmed that this node is still in the cluster. A
-        // data node may have been removed while it was down, and its stored catalogue would not
-        // show that.
+        // Record the pod's UID only after shard 0 has confirmed that this node is still in the
+        // cluster. A data node may have been removed while it was down, and its stored catalogue
+        // would not show that.
         return futures::future::join(directory.await_confirmed().map(|()| note_pod()), ready)
             .map(drop)
             .await;

@@ -9,9 +9,9 @@ use quorate_storage::{DataDir, Error, left_out};
 
 use crate::config::Config;
 
-/// Clears a removed node's replica of shard 0, if the node was a member in a different pod. Call it
-/// after the node has shut down. Returns whether the replica was cleared, in which case the node
-/// joins as a new member at its next start.
+/// Clears a removed node's replica of shard 0, if the node now runs in a different Kubernetes pod
+/// than when it was a member. Call this after the node has shut down. Returns whether the replica
+/// was cleared, in which case the node joins as a new member at its next start.
 ///
 /// # Errors
 /// The directory cannot be cleared.

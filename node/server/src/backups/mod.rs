@@ -140,8 +140,8 @@ impl Schedule {
     }
 }
 
-/// The newest shard that a split has created. A backup from before that split cannot restore this
-/// shard individually.
+/// The newest shard that a split has created. A backup taken before that split cannot be used to
+/// restore this shard on its own.
 fn newest_split_shard(layout: &Layout) -> Option<u32> {
     let shards = layout.shards.iter();
     let split_off = shards.filter(|entry| entry.is_active && entry.imports > 0);

@@ -1,5 +1,5 @@
-//! The names of scheduled backups: the cluster's id, then the time. A new, empty cluster therefore
-//! never deletes the backups of the cluster that it replaces.
+//! The names of scheduled backups: the cluster's id, then the time. Because of the id, a new, empty
+//! cluster never deletes the backups of the cluster that it replaces.
 
 use jiff::Timestamp;
 
@@ -28,8 +28,8 @@ pub(super) fn parse_backup_time(name: &str, prefix: &str) -> Option<u64> {
     time.as_millisecond().try_into().ok()
 }
 
-/// The names to delete once a newer backup exists: the oldest ones, and partial files left by
-/// crashes.
+/// The files to delete after a new backup: the oldest backups beyond the `keep` limit, and partial
+/// files left by crashes.
 pub(super) fn names_to_delete<'a>(
     names: &'a [String],
     prefix: &str,

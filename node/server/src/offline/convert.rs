@@ -26,9 +26,11 @@ use crate::start_error::StartError;
 /// voters, so that no committed entry is missing.
 ///
 /// # Errors
-/// The directories are too few, in use or corrupt, or their last entries cannot be replayed
-/// faithfully. A node will not start in the partial directory, and the conversion can be repeated
-/// there.
+/// - Too few old directories are given.
+/// - A directory is in use or corrupt.
+/// - The last log entries cannot be replayed with their original results.
+///
+/// No node will start in a partly converted directory, but the conversion can be repeated in it.
 pub async fn convert(
     config: &Config,
     parts: &Components,
@@ -143,9 +145,9 @@ async fn import_legacy_data(
     restore::finish_restore(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
-/// Applies an entry that a crash left unapplied in the old log. Fails if one of its commands is
-/// rejected now. The old release had looser limits and may have confirmed that command, but the log
-/// does not record responses.
+/// Applies an entry that a crash left unapplied in the old log. Fails if this release rejects one
+/// of the entry's commands. The old release had looser limits, so it may have confirmed that
+/// command to a client, and the log does not show whether it did.
 fn replay(
     writer: &mut StateWriter<'_>,
     parts: &Components,

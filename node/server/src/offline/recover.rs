@@ -36,7 +36,7 @@ pub async fn recover_shard(
 }
 
 /// Like [`recover_shard`], but new message positions and lease tokens start above `floor`. To
-/// supersede an earlier recovery, pass the number at which that recovery's positions began.
+/// supersede an earlier recovery, pass the first position of that recovery as `floor`.
 pub(crate) async fn recover_shard_above_floor(
     config: &Config,
     parts: &Components,

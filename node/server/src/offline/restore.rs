@@ -64,12 +64,16 @@ pub struct Restored {
     pub time_ms: u64,
 }
 
-/// Creates the data directory of `config`, which must be new, from a backup.
+/// Creates the data directory of `config`, which must be new, from a backup. If `later` is given,
+/// its log entries are replayed on top of the backup.
 ///
 /// # Errors
-/// The directory is in use, the backup is damaged, the later entries do not follow it or do not
-/// reach far enough, or the disk failed. A node will not start in the partial directory, and the
-/// restore can be repeated there.
+/// - The directory is in use.
+/// - The backup is damaged.
+/// - The log in `later` does not continue the backup, or does not reach the requested point.
+/// - The disk failed.
+///
+/// No node will start in a partly restored directory, but the restore can be repeated in it.
 pub async fn restore(
     config: &Config,
     parts: &Components,

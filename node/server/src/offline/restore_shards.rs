@@ -16,11 +16,11 @@ use crate::config::Config;
 use crate::start_error::StartError;
 
 /// Restores one data shard into the directory of a stopped node of the same cluster. The node
-/// serves it after `quorate shard refound`.
+/// serves the shard after `quorate shard refound`.
 ///
 /// # Errors
-/// The node is running or already has a replica of the shard, or the backup is damaged, belongs to
-/// another cluster or lacks the shard.
+/// - The node is running, or already has a replica of the shard.
+/// - The backup is damaged, belongs to another cluster, or lacks the shard.
 pub async fn restore_shard(
     config: &Config,
     parts: &Components,

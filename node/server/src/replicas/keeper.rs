@@ -313,9 +313,9 @@ impl Keeper {
             if entry.nodes[0] == config.name
                 && (entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice))
             {
-                // Found the shard only once the catalogue is confirmed as current. While this node
-                // replays the log of shard 0, an old catalogue can show a running shard as not yet
-                // founded.
+                // Create the shard's Raft group only once the catalogue is confirmed as current.
+                // While this node replays the log of shard 0, an outdated catalogue can show a
+                // running shard as not yet created.
                 if !self.directory().is_confirmed_within(Duration::MAX) {
                     self.directory().await_confirmed().await;
                     continue;
@@ -386,8 +386,8 @@ impl Keeper {
         disposal
     }
 
-    /// Returns `Some` if the shard's former majority elects a leader again before this replica's
-    /// forced recovery is recorded.
+    /// Watches a replica that was recovered by force. Returns `Some` if the shard's former members
+    /// elect a leader again before the recovery is recorded.
     async fn await_old_majority_return(&self, shard: &Shard) -> Option<()> {
         let directory = self.directory();
         while shard.replica.membership().members.len() <= 1 {

@@ -87,8 +87,8 @@ impl Promotion {
         }
     }
 
-    /// Joins shard 0 once the catalogue asks for it. Returns the log index of a membership that
-    /// includes this node.
+    /// Joins shard 0 once the catalogue asks for it. Returns the log index of a Raft membership
+    /// entry that includes this node.
     async fn join(&self) -> u64 {
         let directory = self.base.service.directory();
         // Also join if the layout already lists this node as a member of shard 0. The leader may
@@ -108,8 +108,8 @@ impl Promotion {
         };
         loop {
             drop(directory.subscribe().wait_for(is_wanted).await);
-            // Join only if shard 0 has recently confirmed this node. Otherwise a removed node would
-            // be admitted as a new one.
+            // Join only if shard 0 has recently confirmed that this node is still in the cluster.
+            // Otherwise a removed node would be admitted as a new one.
             if directory.is_confirmed_within(JOIN_TIMEOUT) {
                 match timeout(JOIN_TIMEOUT, joiner.join(&directory.seeds(FIRST))).await {
                     Ok(Ok(it)) if it.node_id == self.me.node_id && it.joined_at != DATA_NODE => {
