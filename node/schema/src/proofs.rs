@@ -1,7 +1,8 @@
-//! Bookkeeping for comparing recursive schemas within a bound.
+//! Bookkeeping for comparing recursive schemas with bounded work.
 //!
-//! A claim, such as "this type reads that one", is assumed while it is being checked, which ends
-//! the recursion. If it fails, everything that was proved since may rest on it and is forgotten.
+//! A claim is a statement such as "this type can read that one". A claim is assumed to be true
+//! while it is being checked, which ends the recursion. If it turns out to be false, all claims
+//! proved in the meantime are forgotten, because they may depend on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

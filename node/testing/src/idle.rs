@@ -12,13 +12,14 @@ use crate::nodes::{Nodes, leases};
 const POLL: Duration = Duration::from_millis(5);
 /// How long a test's workers get to take a message before the clock is advanced.
 const IDLE: Duration = Duration::from_millis(100);
-/// The clock is not skipped to timers further away than this. That excludes the timer of a workflow
-/// run that waits without a timeout, which is set to the longest possible delay.
+/// The clock never skips to a timer that is further away than this. A workflow run that waits
+/// without a timeout has a timer with the longest possible delay, and this limit excludes it.
 const SKIP_MS_MAX: u64 = DELAY_MS_MAX / 2;
 
 impl Nodes {
-    /// The time to which the clock may skip: when the next waiting workflow run or retry is due, or
-    /// a delayed message if that is earlier. `None` while a message is leased or being relayed.
+    /// The time to which the clock may skip: when the next waiting workflow run or retry is due. If
+    /// a delayed message is due before that, its time is used instead. `None` if no run or retry is
+    /// waiting, or while a message is leased or being relayed.
     fn idle_until_ms(&self) -> Option<u64> {
         let mut next_ms = None;
         let mut delayed_ms = u64::MAX;
@@ -41,8 +42,9 @@ impl Nodes {
         Some(next_ms?.min(delayed_ms))
     }
 
-    /// Waits until no worker has held a message for `idle`, with `may_skip` true throughout.
-    /// Returns the time from then until the next waiting workflow run or retry is due.
+    /// Waits until the cluster has been idle for the duration `idle`: no worker has held a message,
+    /// and `may_skip` has stayed true. Returns the time left until the next waiting workflow run or
+    /// retry is due.
     pub async fn await_idle(&self, idle: Duration, may_skip: impl Fn() -> bool) -> Duration {
         let mut seen = (None, Instant::now());
         loop {

@@ -53,7 +53,7 @@ struct Port {
 struct Line {
     node: usize,
     service: Service,
-    /// The node that this end connected to.
+    /// The node at the other end, if this end opened the connection.
     peer: Option<usize>,
     state: Mutex<LineState>,
     /// The wakers of a pending read and of a pending write.

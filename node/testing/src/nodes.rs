@@ -29,7 +29,8 @@ use crate::producers::Producers;
 const MAP_BYTES_MAX: u64 = 8 << 30;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
-/// The cluster counts as formed once it has this many voters, or all its nodes vote.
+/// The cluster counts as formed once it has this many voters. In a smaller cluster, all nodes must
+/// be voters.
 const VOTERS_MIN: usize = 3;
 /// The most times that one clock advance stops to publish due schedules. After this many stops, the
 /// clock jumps the remaining time at once. This bounds the real time that an advance takes.
@@ -98,12 +99,12 @@ impl Nodes {
             data,
         };
         futures::future::try_join_all((0..count).map(|node| nodes.launch(node))).await?;
-        retry_until_leader(|| std::future::ready(nodes.has_formed().then_some(()))).await?;
+        retry_until_some(|| std::future::ready(nodes.has_formed().then_some(()))).await?;
         Ok(nodes)
     }
 
-    /// Whether there is a leader, and the other nodes know enough of the membership to elect
-    /// another.
+    /// Whether there is a leader, and every node knows enough of the membership to elect a new
+    /// leader.
     fn has_formed(&self) -> bool {
         let is_voter = |node: &Node| {
             let shard = node.shard();
@@ -203,7 +204,7 @@ impl Nodes {
 
     /// Waits until a node leads shard 0.
     pub async fn await_leader(&self) -> io::Result<usize> {
-        retry_until_leader(|| std::future::ready(self.leader())).await
+        retry_until_some(|| std::future::ready(self.leader())).await
     }
 
     /// Simulates a crash by cutting all the node's connections. Its tasks keep running until it is
@@ -407,7 +408,7 @@ impl Nodes {
                     .find(|(_, it)| it.id() == id)
                     .map(|(_, shard)| work(shard))
             };
-            retry_until_leader(|| OptionFuture::from(leader()).map(Option::flatten)).await?;
+            retry_until_some(|| OptionFuture::from(leader()).map(Option::flatten)).await?;
         }
         Ok(())
     }
@@ -452,7 +453,7 @@ async fn propose(shard: &Shard, op: Op) -> Option<()> {
     shard.proposer.propose(op).await.ok().map(drop)
 }
 
-async fn retry_until_leader<T, F: Future<Output = Option<T>>>(
+async fn retry_until_some<T, F: Future<Output = Option<T>>>(
     attempt: impl Fn() -> F,
 ) -> io::Result<T> {
     let trying = async {

@@ -1,7 +1,8 @@
 //! Avro schemas: parsing, compatibility checks and validation of message bodies.
 //!
-//! `apache-avro` parses the text. Its decoder does not name the field that failed, and its
-//! compatibility check does not follow references to named types, so both work on [`Schema`] here.
+//! `apache-avro` only parses the text. Decoding and the compatibility check are implemented here,
+//! on [`Schema`]. The library's decoder does not name the field that failed, and its compatibility
+//! check does not follow references to named types.
 
 mod compatibility;
 mod defaults;

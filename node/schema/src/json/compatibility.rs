@@ -23,7 +23,8 @@ const UNJUDGED: [(Types, &[&str]); 5] = [
     (Types::OBJECT, &["dependentRequired"]),
     (Types::OBJECT, &["dependentSchemas"]),
 ];
-/// How many levels of nested fields are searched for one that tells two union branches apart.
+/// How many levels of nested fields are searched for a discriminator: a field whose value tells two
+/// union branches apart.
 const DISCRIMINATOR_DEPTH: usize = 2;
 
 type Verdict = Result<(), Incompatible>;
@@ -53,9 +54,9 @@ impl<'a> Checker<'a> {
         let Some(attempt) = self.proofs.begin((reader, writer.clone()))? else {
             return Ok(());
         };
-        // Accept an unchanged subschema outright, because `compare` cannot always prove a subschema
-        // compatible with itself. `compare` is slow on large unions, so a union is tested for being
-        // unchanged first.
+        // Always accept an unchanged subschema, because `compare` cannot always prove a subschema
+        // compatible with itself. For a union, test for a change before calling `compare`, which is
+        // slow on large unions. For anything else, test only if `compare` fails.
         let node = &self.reader.nodes[reader];
         let is_union = node.has("anyOf") || node.has("oneOf");
         let mut verdict = Ok(());

@@ -9,8 +9,9 @@ use crate::InvalidSchema;
 /// The maximum length of a chain of nested or referenced subschemas. Dropping a validator recurses
 /// along such chains, so a longer one could overflow the stack.
 const CHAIN_MAX: usize = 2000;
-/// The limit on compiled subschemas is this number plus four per subschema in the schema.
-/// `jsonschema` may compile one subschema several times.
+/// The limit on compiled subschemas is this number plus four times the schema's subschema count.
+/// The compiled count can be higher than the schema's, because `jsonschema` may compile one
+/// subschema several times.
 const COPIES_MAX: usize = 20_000;
 
 fn children(node: &Node) -> impl Iterator<Item = NodeId> {
@@ -79,6 +80,8 @@ pub(super) fn count_compiled_subschemas(
     Ok(limit - left)
 }
 
+/// Subtracts each resource's size from `left`, once for every cycle-free path from resource `at` to
+/// it. Returns what is left, or `None` if `left` runs out.
 fn charge_resource_paths(
     all: &[Resource],
     at: usize,

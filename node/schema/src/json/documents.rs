@@ -1,4 +1,4 @@
-//! Reads a schema's documents, and resolves `$ref` among them and nowhere else.
+//! Reads the JSON documents of a schema and its imports. A `$ref` resolves only to these documents.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,8 @@ pub(super) const ROOT_URI: &str = "schema://registry/";
 /// The maximum total length of the keys and ids on one path through a schema. `jsonschema` stores
 /// that path with every keyword, so a long one multiplies memory use.
 const LOCATION_BYTES_MAX: usize = 2048;
-/// The maximum number of URIs that may resolve to one referenced schema. Each gets its own copy.
+/// The maximum number of URIs that may resolve to one referenced schema. The limit exists because
+/// each URI gets its own copy of that schema.
 const COPIES_MAX: usize = 4;
 /// The drafts to try, in order, for a schema without `$schema`. Pydantic omits `$schema` and means
 /// draft 2020-12, while Confluent assumes draft 7.

@@ -19,8 +19,8 @@ use crate::limits::DEPTH_MAX;
 const WIDTH_MAX: usize = 10_000;
 /// How deeply the subschemas that apply to one JSON value may be nested, as through `allOf`.
 const HEIGHT_MAX: usize = 32;
-/// The limit on a body's nesting depth times the schema's nesting per value. That product
-/// determines the validator's stack use.
+/// The limit on the validator's recursion, and thus on its stack use. The recursion depth is the
+/// body's nesting depth times the nesting depth of the subschemas for one value.
 const RECURSION_MAX: usize = 512;
 
 const ASSERTIONS: [&str; 19] = [
@@ -198,7 +198,7 @@ impl<'r> Builder<'r> {
             }
         }
         node.types = get("type").map_or(Types::ALL, |names| types_of(names, draft));
-        node.values = values_of(get("enum"), get("const"));
+        node.values = allowed_values(get("enum"), get("const"));
         let assertions = ASSERTIONS
             .iter()
             .filter_map(|it| Some((*it, get(it)?.clone())));
@@ -266,7 +266,7 @@ fn types_of(names: &Value, draft: Draft) -> Types {
     each.fold(Types::NONE, |all, one| all | one)
 }
 
-fn values_of(listed: Option<&Value>, only: Option<&Value>) -> Option<BTreeMap<String, Value>> {
+fn allowed_values(listed: Option<&Value>, only: Option<&Value>) -> Option<BTreeMap<String, Value>> {
     let values = listed
         .map(one_or_many)
         .or_else(|| only.map(std::slice::from_ref))?;

@@ -1,7 +1,7 @@
 //! A view of a JSON body that counts the validator's work.
 //!
-//! The validator cannot be interrupted. So once the steps are used up, every value appears to be
-//! empty, which ends the validation, and its verdict is discarded.
+//! The validator cannot be interrupted. Instead, once the work limit is reached, this view presents
+//! every value as empty. The validator then finishes quickly, and its verdict is discarded.
 
 use std::borrow::Cow;
 use std::cell::Cell;

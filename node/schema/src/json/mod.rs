@@ -28,7 +28,7 @@ use crate::limits::{BODY_VALUES_MAX, validation_steps_max};
 use crate::text::{Import, JsonExtent};
 use crate::{InvalidSchema, Violation};
 
-/// The work limit for finding the field at fault in an invalid body. It is lower than the limit for
+/// The work limit for finding which field makes a body invalid. It is lower than the limit for
 /// validation, because building errors takes memory.
 const EXPLANATION_STEPS_MAX: usize = 4_000_000;
 
@@ -90,7 +90,7 @@ impl Schema {
         let meter = Meter::for_errors(costs, EXPLANATION_STEPS_MAX);
         let error = self.validator.validate(meter.wrap(body)).err();
         match error.filter(|_| meter.finish().is_ok()) {
-            Some(error) => describe(most_specific(&error)),
+            Some(error) => to_violation(most_specific(&error)),
             None => Violation::new("it does not match the schema, and is too complex to say where"),
         }
     }
@@ -146,7 +146,7 @@ fn most_specific<'a, 'i>(error: &'a ValidationError<'i>) -> &'a ValidationError<
     }
 }
 
-fn describe(error: &ValidationError<'_>) -> Violation {
+fn to_violation(error: &ValidationError<'_>) -> Violation {
     let path = error.instance_path();
     let (field, problem) = match error.kind() {
         ValidationErrorKind::Required {
@@ -186,7 +186,7 @@ fn validation_may_be_cut_short_at_any_step() {
         assert!(!is_valid || meter.finish().is_err());
         let error = schema.validator.validate(meter.wrap(document.root())).err();
         match meter.finish() {
-            Ok(()) => assert_eq!(describe(&error.unwrap()).field, "/list/2/n"),
+            Ok(()) => assert_eq!(to_violation(&error.unwrap()).field, "/list/2/n"),
             Err(_) => cut_short += 1,
         }
     }

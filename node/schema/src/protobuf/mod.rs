@@ -1,7 +1,7 @@
 //! Protobuf schemas: parsing, compatibility checks and validation of message bodies.
 //!
-//! A file descriptor from a client is printed and compiled again, so that the reflection library,
-//! which trusts its input, sees only what the parser has produced.
+//! The reflection library trusts its input, so it must get only descriptors that the parser has
+//! produced. A client's file descriptor is therefore printed as source text and compiled again.
 
 mod builtin;
 mod compatibility;

@@ -110,9 +110,9 @@ impl Printer {
         self.print_reserved_names(&message.reserved_name);
     }
 
-    /// If `fields` has a map or a group, prints the nested types that come before its implicitly
-    /// declared type. Nested types must keep their order, because a message body identifies its
-    /// type by index.
+    /// A map or group field implicitly declares a nested type. If `fields` has such a field, prints
+    /// the types in `nested` that come before that field's type. Nested types must keep their
+    /// order, because a message body identifies its type by index.
     fn print_preceding_types(
         &mut self,
         fields: &[FieldDescriptorProto],

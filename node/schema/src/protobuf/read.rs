@@ -1,7 +1,8 @@
 //! Reads Protobuf's binary encoding, to validate a body or to convert it to JSON.
 //!
-//! The library's decoder does not name the field that failed, ignores `required`, and needs many
-//! times the body's size in memory. So it only decodes bodies that have passed [`Validator`].
+//! The decoder of `prost-reflect` does not name the field that failed, ignores `required`, and
+//! needs many times the body's size in memory. It is therefore used only on bodies that have passed
+//! [`Validator`].
 
 use std::collections::BTreeSet;
 

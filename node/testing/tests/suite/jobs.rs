@@ -45,8 +45,8 @@ async fn publish(client: &Client, message: Message<u32>) {
         .unwrap();
 }
 
-/// Starts a worker whose handlers never return, and returns a channel of the handlers' jobs. The
-/// test then holds each job as a thread that cannot be cancelled would.
+/// Starts a worker whose handlers never return, and returns a channel that receives their jobs. The
+/// test can then keep a job after its handler is cancelled, as a blocking thread would.
 fn start_job_forwarding_worker(worker: Worker<u32, Json>) -> (Working, mpsc::Receiver<Job<u32>>) {
     let (sender, jobs) = mpsc::channel(8);
     let handler = move |job: Job<u32>| {

@@ -111,8 +111,8 @@ async fn consumer_with_a_credit_of_one_receives_from_all_partitions_fairly() {
         let delivery = next(&mut consumer).await;
         assert!(delivery.attempt == 1 && consumer.try_next().is_none());
         served.push(delivery.value);
-        // Never drop the delivery. Once the transaction has acknowledged it, it must not use up the
-        // consumer's credit even though it still exists.
+        // Leak the delivery instead of dropping it. The transaction's acknowledgement alone must
+        // give the consumer its credit back.
         client.transaction().ack(&delivery).commit().await.unwrap();
         std::mem::forget(delivery);
     }

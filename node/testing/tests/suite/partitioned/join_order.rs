@@ -6,8 +6,8 @@ use quorate_client::{Job, Quotas, Transaction};
 use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// The number of transactions committed before the fan-in or event. With this many, the message of
-/// the fan-in or event would overtake their messages if order were not enforced.
+/// The number of transactions committed before the fan-in or event. It is large enough that the
+/// final message would overtake the earlier ones if order were not enforced.
 const EARLIER: u32 = 12;
 
 /// Commits transactions in partition 1 that publish to the full queue `next`, then one that

@@ -49,7 +49,8 @@ async fn create(client: &Client, name: &str, partitions: u32) {
         .unwrap();
 }
 
-/// Creates a queue with two partitions of this length, and fills partition 1.
+/// Creates a queue with two partitions that each hold at most `length` messages, and fills
+/// partition 1.
 async fn create_with_full_partition(client: &Client, name: &str, length: u64) {
     let settings = QueueSettings {
         max_length: Some(length),
