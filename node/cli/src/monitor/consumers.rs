@@ -27,7 +27,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.connect().await?;
     let render = async |frame: &mut Frame| {
-        let parts = of.parts(&client).await?;
+        let parts = of.partitions_to_query(&client).await?;
         let ask = async |client: &Client| client.subscriptions(&of.queue).consumers(&of.sub).await;
         let mut out = table(&["NAME", "CONNECTED", "LEASED", "CREDIT", "BYTES", "SESSION"])
             .partitioned(&parts)

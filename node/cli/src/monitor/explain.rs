@@ -28,7 +28,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.connect().await?;
     let render = async |frame: &mut Frame| {
-        let parts = of.parts(&client).await?;
+        let parts = of.partitions_to_query(&client).await?;
         let ask = async |client: &Client| {
             let obstacles = client.subscriptions(&of.queue).explain(&of.sub).await?;
             let in_transit = match client.bound_partition() {

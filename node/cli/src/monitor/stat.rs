@@ -50,7 +50,8 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.connect().await?;
     let mut before: Option<Sample> = None;
     let render = async |frame: &mut Frame| {
-        let figures = Figures::of(of.parts(&client).await?, &of.queue, &of.sub).await?;
+        let figures =
+            Figures::of(of.partitions_to_query(&client).await?, &of.queue, &of.sub).await?;
         if frame.format == Format::Json {
             return frame.json(&figures.to_json());
         }

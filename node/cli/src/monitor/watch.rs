@@ -138,7 +138,7 @@ impl Watched {
     }
 
     /// The partitions to query. Their number can grow during a watch.
-    pub(crate) async fn parts(&self, client: &Client) -> Result<Vec<Part>, Failure> {
+    pub(crate) async fn partitions_to_query(&self, client: &Client) -> Result<Vec<Part>, Failure> {
         self.part.each(client, &self.queue, false).await
     }
 
