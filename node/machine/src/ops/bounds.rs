@@ -31,8 +31,9 @@ impl Bounds {
         }
     }
 
-    /// Raises the transaction's limit on rows touched, to cover routing through exchanges. Unlike
-    /// storing the routed messages, routing cannot be left to later Raft entries.
+    /// Raises the transaction's limit on rows touched, to cover routing through exchanges. Routing
+    /// must finish in this Raft entry; only storing the routed messages can be left to later
+    /// entries.
     pub(super) fn allow_routing(&mut self) {
         self.rows_max = COMMAND_ROWS_MAX + ROUTING_ROWS_MAX;
     }

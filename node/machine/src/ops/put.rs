@@ -88,8 +88,9 @@ pub(super) fn write<S: Store>(
             Writer::Node(_) => check_quota_with_reserve(tx.namespace(namespace)?, &counts)?,
             Writer::Client | Writer::Join { needs_quota: true } => {
                 check_growth(tx.namespace(namespace)?, &counts)?;
-                // A write that turns an existing value into an incomplete fan-in is charged like a
-                // new key, because the fan-in's final message may exceed the quota.
+                // If a write turns an existing value into an incomplete fan-in, charge its full
+                // size, as for a new key. The reason is that the message which the fan-in finally
+                // publishes may exceed the quota.
                 let reopens =
                     |old: &&Value| tx.version >= JOINS && joins::reopens_fan_in(put, &old.value);
                 let before = old
@@ -130,8 +131,8 @@ pub(super) fn write<S: Store>(
     Ok(version)
 }
 
-/// Refuses a write that grows the KV beyond its quota. A namespace whose quota was lowered can
-/// still overwrite its keys.
+/// Refuses a write that grows the KV beyond its quota. Writes that do not grow the KV pass, so a
+/// namespace whose quota was lowered can still overwrite its keys.
 fn check_growth(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
     let quotas = after.quotas();
     if after.records > before.records {

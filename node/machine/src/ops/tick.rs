@@ -83,7 +83,7 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     }
     workflows::resume(tx)?;
     scan::resume(tx)?;
-    if is_complete && !awaits_consumers(tx)? {
+    if is_complete && !must_postpone_garbage_collection(tx)? {
         // Collect garbage only after all consumers have migrated. After a seek or purge, a consumer
         // reads the subscription's old state until it is moved to the new state.
         garbage::sweep(tx)?;
@@ -92,10 +92,10 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     Ok(Reply::Done)
 }
 
-/// Whether garbage collection must wait for the consumers of a deleted subscription to end. Checks
-/// the cluster's active format version as well as the Raft entry's, because entries of an older
-/// version may still follow an upgrade.
-fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
+/// Whether garbage collection must wait until the consumers of a deleted subscription have ended.
+/// This applies since version 7. The cluster's active version counts as well as the Raft entry's,
+/// because entries of an older version may still follow an upgrade.
+fn must_postpone_garbage_collection<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(following::is_ending(tx)?
         && tx.version.max(versions::active(tx.rows.uncharged_store())?) >= JOINS)
 }
@@ -109,7 +109,7 @@ struct Part {
 }
 
 impl Part {
-    /// An empty `Part`, returned by timer handlers that have already recorded their own progress in
+    /// An empty `Part`. A timer handler returns it if it has already recorded its own progress in
     /// `Tx::steps`.
     const REPORTED: Self = Self {
         queue: 0,
@@ -239,7 +239,8 @@ fn range_of_deadline<S: Store>(
     Ok(Some((sub, run)))
 }
 
-/// The position up to which the work budget allows processing a range of messages one by one.
+/// The end position of the part of `run` that fits in the work budget, if its messages are
+/// processed one by one.
 fn end_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -248,8 +249,9 @@ fn end_within_budget<S: Store>(
     Ok(run.first + run.count.min(tx.message_budget(sub)?))
 }
 
-/// The position up to which the work budget allows expiring leases. Unlike [`end_within_budget`],
-/// this includes the cost of revoking the other leases of each expired message's key.
+/// The end position of the part of `run` whose leases can be expired within the work budget. Unlike
+/// [`end_within_budget`], this includes the cost of revoking the other leases of each expired
+/// message's key.
 fn lease_end_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

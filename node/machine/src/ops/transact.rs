@@ -103,8 +103,9 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check_rows(tx)?;
         }
-        // Repeat the KV deletions. The first pass kept any incomplete fan-in or event, and this
-        // transaction may have completed it since.
+        // Repeat the KV deletions of the fan-ins and events that this transaction also changes. The
+        // first deletion skipped any that were incomplete, and the transaction may have completed
+        // them since.
         for put in command
             .put
             .iter()
@@ -125,8 +126,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     finish_commit(tx, command, acked_seq, done?)
 }
 
-/// Publishes the transaction's batches. `caller` is the workflow run that the transaction records
-/// journal entries for, if any.
+/// Publishes the transaction's batches. If the transaction adds entries to a workflow run's
+/// journal, `caller` is that run.
 fn publish_all<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -267,9 +268,9 @@ fn settle_all<S: Store>(
     Ok(())
 }
 
-/// Acknowledges the message of a workflow step, and reports the step as failed. If no workflow run
-/// awaits the outcome from this subscription, the failure would go unnoticed, so the message is
-/// parked instead.
+/// Acknowledges the message of a workflow step, and reports the step as failed to the run that
+/// waits for it. If no run waits for this subscription's outcome, parks the message instead, so
+/// that the failure does not go unnoticed.
 fn fail_step<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -302,8 +303,8 @@ fn take_parked<S: Store>(
     let queue = lookup::queue(&tx.rows, &command.namespace, &one.queue)?;
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
     settings::forbid_removal(tx, queue)?;
-    // Refuse to remove a parked message that a workflow step awaits. The step would be reported as
-    // failed, yet a copy published by this transaction could still take effect.
+    // Refuse to remove a parked message if a workflow step waits for its outcome. The step would be
+    // reported as failed, yet a copy published by this transaction could still take effect.
     if outcomes::is_awaited(tx, sub, one.position)? {
         return Err(Refusal::InUse {
             name: one.queue.clone(),

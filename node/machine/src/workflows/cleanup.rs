@@ -111,8 +111,9 @@ fn clean_journal<S: Store>(
     tx.rows.delete(&key::journal(id)).map(|()| None)
 }
 
-/// The queue that gets a workflow's unread signals, and whether the owner of that forward rule
-/// still has permission.
+/// Looks up the workflow's forward rule for dropped messages, which also applies to unread signals.
+/// Returns its target queue, and whether the user who set the rule may still read the workflow's
+/// queue and publish to the target. `None` if there is no such rule.
 fn unread_signal_target<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
@@ -126,6 +127,8 @@ fn unread_signal_target<S: Store>(
     Ok(Some((to, may)))
 }
 
+/// Whether unread signals cannot be forwarded, because the owner of the workflow's forward rule for
+/// dropped messages lacks the permissions that the rule needs.
 pub(super) fn is_forwarding_stopped<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
@@ -133,9 +136,9 @@ pub(super) fn is_forwarding_stopped<S: Store>(
     Ok(matches!(unread_signal_target(tx, queue)?, Some((_, false))))
 }
 
-/// Forwards a signal that its run never read to the queue that gets the workflow's dropped
-/// messages. Returns false if there is no such queue, or if the owner of that forward rule has lost
-/// the permission.
+/// Forwards a signal that a finished workflow run left unread. The target queue is named by the
+/// workflow's forward rule for dropped messages. Returns false if there is no such rule, or if the
+/// user who set it may no longer read the workflow's queue or publish to the target.
 fn forward_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     journal: &OpenJournal,

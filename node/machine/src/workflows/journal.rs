@@ -24,8 +24,8 @@ use crate::tables::row::{self, Journal, SignalId, Workflow};
 use crate::tables::{Key, LaneId, QueueId, RunId, chunk, key};
 use crate::tx::Tx;
 
-/// The bytes that a journal's header and its index rows count against the byte quota, besides the
-/// workflow run's id and key.
+/// The quota charge, in bytes, for a journal's header and its index rows. The workflow run's id and
+/// key are charged in addition.
 const HEADER_BYTES: u64 = 256;
 /// The bytes that a signal's id counts against the byte quota.
 pub(crate) const SIGNAL_ID_BYTES: u64 = 48;
@@ -74,8 +74,9 @@ impl Journal {
         Err(Refusal::JournalFull { id, what, limit })
     }
 
-    /// Whether a signal's id no longer deduplicates. A workflow run that restarts may live forever,
-    /// so the ids from before a restart expire.
+    /// Whether a stored signal id has expired, and so no longer deduplicates signals. A run that
+    /// keeps restarting may live forever, so the ids that it received before its last restart
+    /// expire.
     fn is_signal_id_expired(&self, id: &SignalId, now_ms: u64) -> bool {
         id.number < self.first && id.expires_ms <= now_ms
     }
@@ -179,7 +180,7 @@ pub(crate) fn journal_from_message(
     let started = Entry {
         time_ms: started_ms,
         // Record a parent run only if the message is a workflow step. A forwarded signal also has a
-        // header that names a run, but that run did not start this one.
+        // header that names a run, but the named run is not a parent of the new one.
         name: match text(STEP_HEADER).is_empty() {
             true => String::new(),
             false => text(RUN_HEADER),
@@ -282,7 +283,8 @@ impl OpenJournal {
         Ok(number)
     }
 
-    pub(crate) fn remember_signal<S: Store>(
+    /// Stores the id of the signal that is about to be appended, so that a repeat is recognized.
+    pub(crate) fn store_signal_id<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         id: &str,

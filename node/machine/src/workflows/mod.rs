@@ -33,9 +33,9 @@ pub(crate) fn sub_of(queue: QueueId) -> SubId {
     SubId { queue, sub: 1 }
 }
 
-/// Makes a tick continue delivering step outcomes and cleaning up journals, if earlier entries left
-/// any. The lookup is not charged to the work budget, so that ticks cost the same without
-/// workflows.
+/// During a tick, resumes the delivery of step outcomes and the cleanup of journals, if earlier
+/// entries left such work. The lookup is not charged to the work budget, so that ticks cost no more
+/// than before in a shard without workflows.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let from = key::all_undelivered_outcomes();
     let to = key::all_garbage_journals().end();

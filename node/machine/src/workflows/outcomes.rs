@@ -1,10 +1,12 @@
 //! When a queue's consumer handles a workflow step, reports the step's outcome back to the calling
 //! run.
 //!
-//! A step's message has a return address. When its subscription has finished with it, the outcome
-//! waits in a row until the end of the entry. It is then appended to the run's journal, or relayed
-//! to the run's partition. Outcomes have their own outbox and need no quota. Runs need them to
-//! finish and free space, so a full queue must not block them.
+//! A step's message has a return address, which names the calling run. When the subscription has
+//! finished with the message, the outcome waits in a row until the end of the entry. The outcome is
+//! then appended to the run's journal, or relayed to the run's partition.
+//!
+//! Outcomes have their own outbox and need no quota. Runs need them to finish and free space, so a
+//! full queue must not block them.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -59,8 +61,9 @@ fn step_hash_of(address: &ReturnAddress) -> u64 {
     (id_of(&step_identity(address).join("\0")) as u64).max(1)
 }
 
-/// The hash of the parent's step that started this child workflow run, or 0 if it has no parent.
-/// See [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
+/// Identifies the step of a parent run that started the child `run`, by its hash. 0 if `run` has no
+/// parent. See [`Journal::called_by`](row::Journal::called_by). The child's message must be
+/// unfinished.
 pub(super) fn parent_step_hash<S: Store>(
     tx: &mut Tx<'_, S>,
     run: RunId,
@@ -91,8 +94,8 @@ pub(crate) fn is_awaited<S: Store>(
     Ok(tx.sub(sub)?.return_addresses > 0 && tx.rows.get(&place)?.is_some())
 }
 
-/// Records which workflow run waits for the outcome of a message that one of its steps has just
-/// published.
+/// Records that the workflow run in `address` waits for the outcome of the message at `position`.
+/// One of the run's steps has just published that message.
 pub(crate) fn store_return_address<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -110,12 +113,12 @@ pub(crate) fn store_return_address<S: Store>(
     tx.put_message(&key::return_address(sub, position), &address)
 }
 
-/// Handles a workflow step whose message has the same id as the message at `position`. A step never
-/// adopts the message or child run of another step, because its caller may lack permission to read
-/// the other step's result.
+/// Handles a workflow step whose message has the same id as the existing message at `position`. If
+/// the existing message or child run belongs to another step, this step never takes it over: the
+/// caller may lack permission to read the other step's result.
 ///
-/// Returns true if the step still needs a new message. That is the case if the id is in use only
-/// because of another subscription or a seek.
+/// Returns true if the step must publish a new message after all. That is the case if the id is in
+/// use only because of another subscription or a seek.
 pub(crate) fn on_duplicate<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -348,8 +351,8 @@ pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
     Ok(())
 }
 
-/// Whether the namespace that a workflow step's outcome is addressed to still exists. The namespace
-/// may have been deleted before a sweep found the step's message. The calling run is then gone too.
+/// Whether the namespace of the run that waits for `outcome` still exists. The namespace may have
+/// been deleted before garbage collection reached the step's message. The run is then gone too.
 fn namespace_exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<bool, StoreError> {
     let here = quorate_terms::partitions::bind(&outcome.caller.namespace, outcome.source);
     match lookup::namespace(&tx.rows, &here) {

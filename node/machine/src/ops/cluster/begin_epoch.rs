@@ -11,8 +11,9 @@ use crate::tables::key;
 use crate::tables::row::{self, Ids};
 use crate::tx::Tx;
 
-/// After a data loss, skips the numbers that clients may still hold. Session ids jump past those
-/// numbers immediately. Positions, lease tokens and KV versions jump when the next one is issued.
+/// After a data loss, skips the session ids, positions, lease tokens and KV versions that clients
+/// may still hold. Session ids skip ahead at once. The other counters do so when they are next
+/// used.
 pub(crate) fn begin_epoch<S: Store>(tx: &mut Tx<'_, S>, command: BeginEpoch) -> Done {
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.data_loss_epoch += 1;

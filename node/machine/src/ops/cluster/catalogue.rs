@@ -82,8 +82,8 @@ pub(crate) fn put_layout<S: Store>(
     }
     record_split(tx, &before, &layout)?;
     if std::mem::take(&mut progress.is_recovering) {
-        // Skip ahead in catalogue revisions and user ids. Shards that were unreachable during the
-        // recovery may have catalogue copies with higher ones.
+        // Skip ahead in catalogue revisions and user ids. A shard that was unreachable during the
+        // recovery may have a copy of the catalogue with a higher revision or higher user ids.
         let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
         progress.begun = progress.begun.max(ids.numbers_from);
         ids.last_user = ids.last_user.max(ids.numbers_from);
@@ -97,8 +97,9 @@ pub(crate) fn put_layout<S: Store>(
     })
 }
 
-/// When a shard split begins, checks that its namespaces are unchanged in the source shard. When
-/// the split is done, stores their new placements.
+/// Handles a shard split in the layout `after`. If the split has just begun, checks that the
+/// namespaces to move are unchanged in the source shard. If it has just finished, stores their new
+/// placements.
 fn record_split<S: Store>(tx: &mut Tx<'_, S>, before: &Layout, after: &Layout) -> Result<(), Stop> {
     let Some(split) = &after.split else {
         return Ok(());

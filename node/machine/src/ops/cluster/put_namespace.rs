@@ -1,9 +1,10 @@
 //! Creates, updates and deletes namespaces.
 //!
 //! Only an empty namespace can be deleted. It leaves a tombstone, so that a later namespace of the
-//! same name does not reuse its positions, lease tokens or key versions (guarantees P2, P4). Beyond
-//! [`NAMESPACES_MAX`] tombstones, one is merged into a common floor. A new namespace without a
-//! tombstone starts its numbers at that floor. `tombstone.rs` does the same for queues.
+//! same name does not reuse its positions, lease tokens or key versions (guarantees P2, P4). A new
+//! namespace without a tombstone starts these numbers at a shared minimum, the *floor*. If there
+//! are more than [`NAMESPACES_MAX`] tombstones, one is removed and the floor is raised to cover its
+//! numbers. `tombstone.rs` does the same for queues.
 
 use bytes::Bytes;
 
@@ -196,9 +197,9 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if row.tombstones > 0 || has_relayed {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
-    // Keep the usage counters for whatever outlives the namespace: producer sessions that have not
-    // expired, and deleted queues that await garbage collection. The row is deleted once those
-    // counters reach zero.
+    // Keep the namespace's usage counters while it has unexpired producer sessions, or deleted
+    // queues that await garbage collection. The namespace's row is deleted once those counters
+    // reach zero.
     let Namespace {
         producers,
         consumers,

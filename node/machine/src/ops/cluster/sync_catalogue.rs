@@ -72,9 +72,9 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
     Ok(Reply::Done)
 }
 
-/// After a data loss, raises the session ids to at least `from`, and returns where numbering starts
-/// in new namespaces. Does nothing if a later recovery of this shard has already skipped those
-/// numbers.
+/// After a data loss, raises the session id counters to at least `from`. Returns the position,
+/// lease token and KV version at which new namespaces start. Does nothing if a later recovery of
+/// this shard has already skipped to `from` or beyond.
 fn skip_lost_numbers<S: Store>(tx: &mut Tx<'_, S>, from: u64) -> Result<Ends, StoreError> {
     if from == 0 || from <= tx.numbers_from()? {
         return Ok(Ends::default());
@@ -164,8 +164,8 @@ fn put_placement<S: Store>(
             split::schedule_sweep(tx)?;
         }
     }
-    // Shard 0 may be recovering its catalogue from another shard's copy. It ignores the placement
-    // of a namespace that it already stores.
+    // Shard 0 may be recovering its catalogue from another shard's copy. Ignore the placement if
+    // shard 0 already stores the namespace itself.
     if shard == 0 && local.is_some() {
         return Ok(());
     }

@@ -175,7 +175,8 @@ pub(crate) fn credit_bytes(given: u64) -> Result<u64, Refusal> {
     )
 }
 
-/// The requested credit, capped if the subscription's ordering requires it.
+/// The requested credit, capped at `TOTAL_CREDIT_MAX` in order `total`, or if a message key may
+/// have several leases at once.
 pub(crate) fn capped_credit(sub: &Sub, credit: u32) -> u32 {
     let several_of_a_key = sub.is_keyed() && sub.settings.per_key_inflight > 1;
     if sub.has_total_order() || several_of_a_key {

@@ -24,8 +24,8 @@ pub(crate) fn cancel<S: Store>(
     namespace: &str,
     command: &Cancel,
 ) -> Result<(), Stop> {
-    // The id may name the message that a wait for an event will publish. Such waits are stored in
-    // partition 0.
+    // A client that waits for an event supplies a message, which is published when the wait ends.
+    // The id may name such a message. Waits are stored in partition 0.
     let is_waiter =
         tx.version >= JOINS && command.position == 0 && command.id.starts_with(EVENT_PREFIX);
     let first = (is_waiter && !namespace.contains('@')).then(|| bind(namespace, 0));

@@ -1,5 +1,6 @@
 //! Ends a consumer session. Its leased messages become ready again at their original positions,
-//! without counting an attempt. If the consumer died, each message counts a death.
+//! without counting an attempt. If the consumer died, each message's count of consumer deaths
+//! increases.
 
 use super::credit::check_generation;
 use crate::command::Detach;

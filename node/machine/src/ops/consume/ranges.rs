@@ -22,7 +22,8 @@ pub(crate) struct Range {
     pub(crate) first_token: u64,
     pub(crate) outcome: Outcome,
     pub(crate) delay_ms: u64,
-    /// The number of the failure reason, counted from 1. 0 means no reason.
+    /// The index of the failure reason in the request's list of reasons, counted from 1. 0 means no
+    /// reason.
     pub(crate) reason: u32,
 }
 
@@ -103,7 +104,7 @@ impl Range {
     }
 
     /// Whether settling this range may revoke the leases of later messages, as requeuing does in an
-    /// ordered subscription. Such ranges are applied last.
+    /// ordered subscription. A request's ranges that may do so are applied last.
     pub(crate) fn may_revoke(&self) -> bool {
         !matches!(self.outcome, Outcome::Ack | Outcome::Extend)
     }

@@ -79,8 +79,8 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
     }))
 }
 
-/// Settles one range of leases, and returns the parts that were refused. Messages that were to be
-/// requeued but were parked, discarded or expired instead are added to `left`.
+/// Settles one range of leases, and returns the parts that were refused. A message that should be
+/// requeued may be parked, discarded or expired instead. Such messages are added to `left`.
 pub(crate) fn apply_range<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -84,7 +84,8 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
     })
 }
 
-/// Continues a background job that redrives or discards parked messages, when its timer fires.
+/// Handles the timer of a background job that redrives or discards parked messages: continues the
+/// job.
 pub(crate) fn resume_job<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::last_u64(deadline)?;
     let (time_ms, _) = key::deadline(deadline)?;
@@ -236,9 +237,9 @@ fn process_parked_runs<S: Store>(
     limit: u64,
 ) -> Result<(), StoreError> {
     if job.action() == Action::Redrive {
-        // The queue may have been partitioned since the job began. Skip the parked messages that
-        // the new partitions no longer wait for: those partitions may already have delivered later
-        // messages of the same keys.
+        // The queue may have been partitioned since the job began. Its new partitions wait for
+        // older messages, but not for those below `cut_checked`. Skip those messages, because a new
+        // partition may already have delivered later messages of the same keys.
         job.next_position = job.next_position.max(tx.sub(id)?.cut_checked);
     }
     let next = job.next_position;
@@ -253,7 +254,7 @@ fn process_parked_runs<S: Store>(
     };
     let from = run.first.max(next);
     let mut stop = run.end().min(job.end).min(from.saturating_add(limit));
-    // Find the longest stretch whose messages are all selected, or all unselected.
+    // Find the longest range in which the job's selector matches either every message or none.
     let selected = matches_selector(tx, id.queue, &job.selector, from)?;
     for position in from + 1..stop {
         if tx.is_full() || matches_selector(tx, id.queue, &job.selector, position)? != selected {

@@ -65,8 +65,8 @@ impl Target {
 }
 
 /// Whether a command's publishes may be buffered and written later: they must be certain to
-/// succeed, and fit in the Raft entry's work budget. `more_bytes` is the size of anything else that
-/// the command stores.
+/// succeed, and fit in the Raft entry's work budget. `more_bytes` is the size of the command's
+/// other writes.
 pub(in crate::ops) fn can_defer<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -97,8 +97,8 @@ pub(in crate::ops) fn can_defer<S: Store>(
             return Ok(false);
         }
     }
-    // Bytes that buffered acknowledgements will free are not counted, so this errs towards writing
-    // at once.
+    // The quota check ignores the bytes that buffered acknowledgements will free. At worst, a
+    // publish that could have been buffered is then written at once.
     Ok(rows < tx.budget_for(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
 }
 

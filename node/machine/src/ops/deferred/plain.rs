@@ -17,8 +17,8 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The maximum publishes, KV writes or preconditions in a transaction whose writes may be buffered.
-/// Such a transaction stays far below the limits on a transaction's work.
+/// A transaction's writes are buffered only if it has at most this many publishes, this many KV
+/// writes and this many preconditions. It then stays far below the limits on a transaction's work.
 const PARTS_MAX: usize = 16;
 /// The maximum messages that a transaction may acknowledge if its writes are to be buffered and
 /// combined with those of other commands.
@@ -27,7 +27,8 @@ const ACKS_MAX: u64 = 256;
 const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REACH_MAX);
 
 /// Whether the transaction is simple enough to run while the writes of earlier commands are still
-/// buffered. It must read nothing that those writes change, except the leases that it acknowledges.
+/// buffered. Apart from the leases that it acknowledges, the transaction must not read any state
+/// that those writes change.
 fn is_deferrable(command: &Transact) -> bool {
     let Transact {
         require,

@@ -89,7 +89,8 @@ enum Timer {
     None,
 }
 
-/// The queue's id and purge count; `None` if this partition lacks the queue.
+/// A queue's epoch: its id and purge count, which change if it is recreated or purged. `None` if
+/// this partition lacks the queue.
 pub(super) fn queue_epoch<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
@@ -115,10 +116,11 @@ fn set_timer<S: Store>(
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
     let would_displace = is_elsewhere
         && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
-    // Store no delayed message as the wait's timer if it would displace other messages, or if the
-    // queue is a workflow, which has no delays. Also store none if this transaction signals the
-    // event too. The signal would have to cancel the timer, and cannot do so before subscriptions
-    // have scanned it.
+    // A wait's timer is normally a delayed message. Store none in these cases:
+    // - The timer would displace other messages.
+    // - The queue is a workflow, which has no delays.
+    // - This transaction also signals the event. The signal would have to cancel the timer, which
+    //   is impossible until the subscriptions have scanned it.
     if would_displace || home.is_paired || tx.queue(queue)?.workflow.is_some() {
         Encoded::of(&message)
             .messages()
@@ -203,9 +205,9 @@ pub(super) fn signal<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Publishes the message of a wait for an event, after the wait's timer (a delayed copy of the
-/// message) was cancelled. If the message is relayed to another partition, its relay number is
-/// recorded in the timer's status.
+/// Publishes the message that a client supplied with its wait for an event. The wait's timer (a
+/// delayed copy of the message) must already be cancelled. If the message is relayed to another
+/// partition, its relay number is recorded in the timer's status.
 fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -242,7 +244,7 @@ pub(super) fn take_timer<S: Store>(
     };
     let position = match then.timer {
         Some(position) => chunk::at(&tx.rows, queue, position)?.map(|_| position),
-        // Only a wait without a timer message stores its queue's epoch (id and purge count).
+        // A wait stores its queue's id and purge count in `epoch` only if it has no timer message.
         None if then.epoch.is_some() => None,
         None => ids::position_of(tx, queue, key)?,
     };
@@ -305,7 +307,7 @@ pub(super) fn time_out_without_timer<S: Store>(
     then: Continuation,
 ) -> Result<Record, Stop> {
     let mut home = Home::of_timeout(namespace, &then);
-    if let Some(message) = untimed_timeout_message(tx, &home, &then)? {
+    if let Some(message) = timeout_message_without_timer(tx, &home, &then)? {
         replace_timer(tx, &mut home, &then.queue, &message)?;
     }
     Ok(Record::Waiting(then.due_at(0)))
@@ -327,7 +329,7 @@ pub(super) fn detach_waiter<S: Store>(
     let message = match record {
         _ if then.due_ms == 0 => None,
         Record::Waiting(_) => take_timer(tx, &home, key, then)?,
-        _ => untimed_timeout_message(tx, &home, then)?,
+        _ => timeout_message_without_timer(tx, &home, then)?,
     };
     let Some(message) = message else {
         return Ok(());
@@ -347,9 +349,9 @@ pub(super) fn detach_waiter<S: Store>(
     published
 }
 
-/// For a wait that has no delayed message as its timer: the message to publish on timeout. `None`
-/// if the target queue was purged or deleted.
-fn untimed_timeout_message<S: Store>(
+/// The message to publish when a wait for an event times out, if the wait has no delayed message as
+/// its timer. `None` if the target queue was purged or deleted.
+fn timeout_message_without_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
     then: &Continuation,
@@ -379,8 +381,8 @@ pub(super) fn time_out_surplus_waiter<S: Store>(
     )
 }
 
-/// If the message is the timer of a wait for an event, moves the expiry and the deadline of the
-/// event's record to match `due_ms`. Returns the message's new due time.
+/// If the message at `position` is the timer of a wait for an event, updates the event's KV record:
+/// its expiry and deadline move to match `due_ms`. Returns the message's new due time.
 pub(in crate::ops) fn reschedule_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

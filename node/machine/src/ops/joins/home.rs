@@ -30,7 +30,7 @@ pub(super) struct Home {
     pub(super) is_accepted: bool,
     /// Whether the same transaction both waits for this event and signals it.
     pub(super) is_paired: bool,
-    /// The queue and position at which the message of the fan-in or event was published, if it was.
+    /// The queue and position of the fan-in's or event's message, once it has been published.
     pub(super) published: Option<Placed>,
 }
 
@@ -58,8 +58,8 @@ impl Home {
         partitions::bind(&self.namespace, self.partition)
     }
 
-    /// The fields that all outboxes from this partition to others have in common. The caller fills
-    /// in the rest.
+    /// A template for this partition's outboxes to other partitions. It has only the fields that
+    /// they all share; the caller fills in the rest.
     pub(super) fn outbox(&self) -> Transit {
         Transit {
             namespace: self.namespace.clone(),
@@ -183,8 +183,8 @@ impl Home {
 }
 
 /// Whether the message of a fan-in or event must wait, so as not to overtake earlier messages for
-/// its queue. It must if the `Join` came from a partition that lacks the queue and is still
-/// relaying such earlier messages.
+/// its queue. This happens if the `Join`'s source partition lacks the queue, and is still relaying
+/// earlier messages for it.
 fn must_wait_for_relayed_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

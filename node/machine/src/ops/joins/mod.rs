@@ -146,9 +146,9 @@ fn write<S: Store>(
     put::write(tx, namespace, &put, writer)
 }
 
-/// Relays a change to a fan-in or event to the partition that stores its state, and leaves a
-/// `Relayed` marker under its KV key here. Returns the marker's version, or 0 in partition 0, which
-/// needs no marker.
+/// Relays a change to a fan-in or event to the partition that stores its state. In this partition,
+/// writes a `Relayed` marker under the fan-in's or event's KV key. Returns the marker's version, or
+/// 0 in partition 0, which needs no marker.
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
     let to = Transit {
         target: join.home,
@@ -157,8 +157,8 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     };
     transit::check_capacity(tx, here.id, &to, None)?;
     let placed = with_own_partition(tx, here, join)?;
-    // Check the quota only for the message. The leader has already checked it for the record of a
-    // new fan-in or event.
+    // Check the quota only for the `Join`'s message. If the `Join` starts a new fan-in or event,
+    // the leader has already checked the quota for its KV record.
     if join.kind() != JoinKind::Child || !is_quota_exempt_size(join) {
         quotas::check_stored(tx, here.id, join.message.len() as u64)?;
     }
@@ -242,8 +242,8 @@ fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Res
     })
 }
 
-/// Applies a `Join` that another partition has accepted and relayed. One that does not match the
-/// stored fan-in or event is added to the list of rejections.
+/// Applies a `Join` that another partition has accepted and relayed. If the `Join` does not match
+/// the stored fan-in or event, it is added to the list of rejections instead.
 pub(super) fn apply_relayed_join<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -26,7 +26,8 @@ pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
 }
 
 /// Applies a client's KV write, and returns the key's version. Deleting the key of a fan-in or
-/// event frees its name for reuse, even if another partition stores its state.
+/// event frees its name for reuse, even if another partition stores its state. With `keeps_open`,
+/// an incomplete fan-in or event is not deleted.
 pub(in crate::ops) fn write_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -55,8 +56,10 @@ pub(in crate::ops) fn write_key<S: Store>(
 }
 
 /// Cancels a wait for an event if no delayed message in this partition serves as its timer. Returns
-/// true if the caller has nothing more to cancel. A cancel is relayed to partition 0 only if it
-/// cannot fail (`if_delayed`), because the transaction never learns the result.
+/// true if the caller has nothing more to cancel.
+///
+/// The transaction never learns the result of a relayed cancel. So the cancel is relayed to
+/// partition 0 only if it has `if_delayed` set, and therefore cannot fail.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,

@@ -52,9 +52,9 @@ pub(in crate::ops) fn reschedule_untimed<S: Store>(
     Ok(true)
 }
 
-/// If `op` may add limits or retention to the queue, removes the event timers (delayed messages)
-/// that it holds for other partitions. Under such limits, the timers would displace the queue's own
-/// messages. Returns false if some timers remain for another attempt.
+/// Removes the event timers (delayed messages) that the queue holds for other partitions, if `op`
+/// may give the queue limits or retention. Under such limits, the timers would displace the queue's
+/// own messages. Returns false if some timers remain, so that `op` must be tried again.
 pub(in crate::ops) fn withdraw_timers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

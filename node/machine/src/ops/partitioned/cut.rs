@@ -51,9 +51,9 @@ pub(super) fn hold_back_new_partitions<S: Store>(
     Ok(())
 }
 
-/// Makes new subscriptions with order `key` wait too, while a newly partitioned queue waits for
-/// partition 0 to finish its earlier messages. `before` is the queue's definition without the new
-/// subscriptions.
+/// Keeps per-key order in subscriptions with order `key` that are added to a newly partitioned
+/// queue. As in the existing subscriptions, the other partitions wait until partition 0 has
+/// finished its earlier messages. `before` is the queue's definition without the new subscriptions.
 pub(super) fn hold_back_new_subs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -112,9 +112,9 @@ pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
     })
 }
 
-/// Periodically checks whether partition 0 of a newly partitioned queue has finished the messages
-/// from before the partitioning. For each subscription that has, tells the other partitions to
-/// start delivering.
+/// Handles the periodic timer of a newly partitioned queue in partition 0. If a subscription has
+/// finished its messages from before the partitioning, tells the other partitions to start
+/// delivering for it.
 pub(crate) fn release_if_drained<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -155,8 +155,9 @@ pub(super) fn adopt_delivery_hold<S: Store>(
         sub.next_token = sub.next_token.max(wanted.token_floor);
     }
     tx.touch(id);
-    // Restart the periodic check for finished messages. Partition 0 takes settings from another
-    // partition only after a restore, and the restore may have lost the check's timer.
+    // Restart the timer that checks whether the messages from before the partitioning are finished.
+    // Partition 0 takes settings from another partition only after a restore, and the restore may
+    // have lost that timer.
     if is_first && is_new {
         schedule_check(tx, id.queue)?;
     }
@@ -216,8 +217,8 @@ fn skips_parked(sub: &Sub) -> bool {
     )
 }
 
-/// Finds a message from before the partitioning that still keeps the subscription's other
-/// partitions from delivering, and returns its position. Call in partition 0.
+/// The position of a message from before the partitioning that partition 0 must still finish before
+/// the subscription's other partitions may deliver. Call in partition 0.
 pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>, StoreError> {
     let sub: Sub = row::get(rows, &key::sub(id))?.unwrap_or_default();
     if sub.cut == 0 || sub.is_held {

@@ -98,8 +98,8 @@ pub(crate) fn set_partitions<S: Store>(
         .put(&place, row::encode_queue_name_row(id.queue, count))?)
 }
 
-/// Records the relay number of the queue definition (settings) that this partition has just
-/// applied, unless that definition deleted the queue.
+/// Records that this partition has applied the queue definition (settings) with the relay number
+/// `number`. Does nothing if that definition deleted the queue.
 pub(crate) fn set_definition_number<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -123,8 +123,8 @@ pub(crate) fn adopt<S: Store>(
     let space = lookup::namespace(&tx.rows, namespace)?;
     let name = std::mem::take(&mut wanted.name);
     tx.namespace(space)?.key_partitions = wanted.key_partitions;
-    // The commands below use the plain namespace, because validation refuses queue changes that
-    // name a partition.
+    // The commands below use the namespace's name without a partition suffix, because validation
+    // refuses queue changes that name a partition.
     let (plain, own) = partitions::split(namespace);
     let is_wanted = own < Some(wanted.partitions);
     let mut found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;

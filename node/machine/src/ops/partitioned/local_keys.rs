@@ -1,9 +1,10 @@
-//! Decides the number of partitions over which a namespace's local KV keys are spread. Only queues
-//! with that partition count may use the keys.
+//! Decides the number of partitions over which a namespace's partition-local KV keys are spread.
+//! Only queues with that partition count may use the keys.
 //!
-//! Since version 7, a Kafka topic that only Kafka clients consume sets that count provisionally:
-//! the next ordinary queue to be partitioned overrides it. The update functions return how many
-//! partitions need the queue's new definition.
+//! Since version 7, the count is provisional if it comes from a topic that only Kafka clients
+//! consume. The next ordinary queue to be partitioned then overrides it.
+//!
+//! The `update_*` functions return how many partitions need the queue's new definition.
 
 use crate::command::PartitionQueue;
 use crate::store::{Read, Store, StoreError};
@@ -30,15 +31,15 @@ pub(crate) fn update_for_partition_count<S: Store>(
     } = *command;
     let is_topic = tx.version >= JOINS && tx.queue(id)?.log.is_some();
     let claims = !is_topic || !tx.queue(id)?.subs.is_empty();
-    let is_sole_user = is_topic && claims && !has_peer_with_subs(tx, id, before)?;
+    let is_sole_user = is_topic && claims && !other_queue_may_have_subs(tx, id, before)?;
     let row = tx.namespace(id.namespace)?;
     let keys_before = if row.partitioned_queues == 0 {
         0
     } else {
         row.key_partitions
     };
-    // Asking again for a queue's current partition count, with `remaps_keys`, makes the namespace
-    // spread its partition-local KV keys over that many partitions.
+    // A command may repeat the queue's current partition count, with `remaps_keys` set. The
+    // namespace then spreads its partition-local KV keys over that many partitions.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
     // When a Kafka topic grows, the partition-local KV keys follow its new partition count only if
     // no other queue uses the keys. Other queues would lose access to them, and a Kafka client has
@@ -57,8 +58,9 @@ pub(crate) fn update_for_partition_count<S: Store>(
     Ok(partitions.max(keys_before))
 }
 
-/// Whether another queue with this partition count may have subscriptions.
-fn has_peer_with_subs<S: Store>(
+/// Whether another queue of the namespace has `count` partitions and a subscription. Also true if
+/// there are too many queues to search.
+fn other_queue_may_have_subs<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     count: u32,
@@ -81,9 +83,9 @@ fn has_peer_with_subs<S: Store>(
     Ok(true)
 }
 
-/// Spreads the namespace's partition-local KV keys over this queue's partition count, if only Kafka
-/// topics have determined that count so far. Call after the queue gains a subscription for
-/// non-Kafka consumers.
+/// Spreads the namespace's partition-local KV keys over `partitions` partitions, if only Kafka
+/// topics have determined their partition count so far. Call after the queue gains a subscription
+/// for non-Kafka consumers.
 pub(crate) fn update_for_new_subscription<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

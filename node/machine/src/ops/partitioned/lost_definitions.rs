@@ -1,4 +1,5 @@
-//! Recovers the definitions that partition 0 has lost, from the partitions that still have them.
+//! Recovers the queue definitions (settings and subscriptions) that partition 0 has lost, from the
+//! partitions that still have them.
 //!
 //! After a restore, partition 0 sends outdated definitions. Adopting one could delete a newer
 //! subscription or shorten a retention. So a partition that still has a lost definition keeps it,
@@ -68,8 +69,8 @@ pub(crate) fn receive<S: Store>(
             if sent.partitions > 0 && sent.known < row.defined && row.defined < sent.lost_below =>
         {
             let own = definitions::of(tx, id, &name)?;
-            // Partition 0 has lost a newer definition of this queue. Keep that definition's relay
-            // number until partition 0 has recovered it.
+            // This partition has a newer definition of the queue, which partition 0 has lost. Keep
+            // that definition's relay number until partition 0 has recovered the definition.
             definitions::adopt(tx, namespace, apply_change(own, sent))?;
             let answer = Definition {
                 known: row.defined,

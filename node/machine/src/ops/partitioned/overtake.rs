@@ -1,7 +1,10 @@
-//! Lets some relayed batches (parcels) overtake earlier ones that a workflow refuses. These are new
-//! child runs, and the signals, cancels and resumes for unfinished runs. They let existing runs
-//! finish and free space, so a new run that is blocked by the quota must not hold them up. The
-//! source partition offers only parcels for which overtaking breaks no ordering. Since version 7.
+//! Lets some relayed batches (parcels) overtake earlier ones that a workflow refuses. Since
+//! version 7.
+//!
+//! The parcels that may overtake hold new child runs, or signals, cancels and resumes for
+//! unfinished runs. They let existing runs finish and free space, so they must not wait behind a
+//! new run that the quota blocks. The source partition offers a parcel only if overtaking breaks no
+//! ordering.
 //!
 //! The target partition remembers only the parcels of the last overtaking relay. It refuses other
 //! relays until the source confirms that it has deleted those parcels, so a delayed relay cannot
@@ -32,8 +35,8 @@ pub(super) fn refuse_outdated_relay(command: &Relay, marker: &Relayed) -> Option
     })
 }
 
-/// Delivers relayed workflow messages ahead of earlier ones that are blocked, skipping those that
-/// the queue does not accept now.
+/// Delivers relayed workflow messages ahead of earlier ones that are blocked. Skips any message
+/// that the queue does not accept now.
 pub(super) fn deliver_parcels<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,

@@ -145,8 +145,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     let name = name.to_owned();
     let mut start = check_op_and_get_start(&op)?;
     if tx.version >= JOINS && start.kind() == StartKind::Latest {
-        // Record the subscription's creation time. A partition that learns of the subscription late
-        // starts it at that time.
+        // Record the subscription's creation time. If another partition learns of the subscription
+        // late, it still delivers the messages published since that time.
         start.at = tx.now_ms;
     }
     if let Some(own) = op.relayed_namespace() {
@@ -154,8 +154,9 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     }
     let reply = tx.atomically(|tx| {
         if !crate::ops::joins::withdraw_timers(tx, id, &name, &op)? {
-            // Some event timers remain to be removed. Do not return an error: it would roll back
-            // the removals so far, and the next attempt would start over.
+            // The queue still holds event timers (delayed messages) that must be removed first. Do
+            // not return an error: it would roll back the removals so far, and the next attempt
+            // would start over.
             return Ok(None);
         }
         let mut before = definitions::of(tx, id, &name)?;
@@ -198,8 +199,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     Ok(reply.ok_or(Refusal::Postponed)?)
 }
 
-/// Returns the start of the subscription that `op` creates. Refuses operations on a partitioned
-/// queue whose outcome would depend on a single partition.
+/// Refuses operations that a partitioned queue does not support: subscribing from a position, and
+/// conditional deletion. If `op` creates a subscription, returns where that subscription starts.
 fn check_op_and_get_start(op: &Op) -> Result<Start, Refusal> {
     match op {
         Op::CreateSub(one) if one.start.kind() == StartKind::Position => Err(unsupported_error(

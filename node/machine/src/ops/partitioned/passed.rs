@@ -11,8 +11,8 @@ use crate::tables::{Key, QueueId, Table, key, row};
 use crate::tx::Tx;
 
 /// Partition 0 keeps a deduplication marker for each source partition and each queue that the
-/// source lacks. Whenever it adds a marker, it checks this many others for removal. That keeps the
-/// number of markers small.
+/// source lacks. Whenever it adds a marker, it checks this many others and removes the obsolete
+/// ones. That keeps the number of markers small.
 const EXAMINED: usize = 4;
 
 /// The next relay number that this partition expects from the outbox that sent `command`. The
@@ -65,8 +65,8 @@ pub(crate) fn advance_marker<S: Store>(
     Ok(())
 }
 
-/// Version 6 stored the markers that deduplicate relayed messages with their queue. This moves them
-/// to rows that outlive the queue. Call it before deleting the queue.
+/// Moves a queue's deduplication markers for relayed messages to rows that outlive the queue.
+/// Version 6 stored them with the queue. Call before deleting the queue.
 pub(crate) fn migrate_markers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -1,7 +1,7 @@
 //! Receives the batches (parcels) that another partition relays: each message once, and in order.
 //!
-//! The partition remembers the next number of each outbox. It stops at the first message that it
-//! cannot store; that message stays in the source's outbox.
+//! For each outbox of the source partition, this partition remembers the next relay number that it
+//! expects. It stops at the first message that it cannot store; that message stays in the outbox.
 
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
@@ -91,9 +91,10 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .parcels
         .first()
         .is_some_and(|first| first.number < before.next);
-    // If this partition answers a queue definition by sending one back, do not wait for that answer
-    // to be delivered. Partition 0 responds to it with a third definition, which would be stuck in
-    // the outbox behind the first.
+    // This partition may answer a queue definition from partition 0 by sending its own definition
+    // back. Confirm the received definition without waiting until the answer is delivered.
+    // Partition 0 responds to the answer with a further definition, which would be stuck in its
+    // outbox behind the unconfirmed one.
     let sent = tx
         .sent
         .span
@@ -188,9 +189,10 @@ fn store_parcels<S: Store>(
     Ok((next, blocked))
 }
 
-/// Answers a relay to a queue that does not exist. Batches that the queue accepted before its
-/// deletion are skipped. So are batches that an exchange routed to it, which the deletion would
-/// have removed. Other batches wait until the queue exists.
+/// Answers a relay to a queue that does not exist. Skips the batches below the relay number
+/// `taken`, which the queue accepted before it was deleted. Also skips batches that an exchange
+/// routed to the queue, because the deletion would have removed them. Other batches wait until the
+/// queue exists.
 fn reply_for_missing_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
     let Some(last) = command.parcels.iter().take_while(is_gone).last() else {

@@ -224,8 +224,8 @@ fn build_parcel(messages: Messages<'_>) -> Parcel {
 }
 
 impl Split {
-    /// Queues the messages that belong to other partitions for relaying. Returns the positions of
-    /// all messages, given those of the local ones.
+    /// Adds the messages for other partitions to their outboxes. `local` has the positions of the
+    /// messages that were stored here. Returns the positions of all messages in the batch.
     pub(crate) fn send<S: Store>(
         self,
         tx: &mut Tx<'_, S>,
@@ -324,8 +324,8 @@ pub(crate) fn relay_parcel<S: Store>(
     Ok(transit::push(tx, id, to, stored)?)
 }
 
-/// Relays a transaction's batch to partition 0, if the transaction runs in another partition that
-/// lacks the batch's queue.
+/// Relays the transaction's batch at index `nth` to partition 0, if this is another partition and
+/// it lacks the batch's queue.
 pub(crate) fn relay_if_queue_missing<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -407,8 +407,9 @@ pub(crate) fn queues_for_subject<S: Store>(
     names.iter().map(find).collect()
 }
 
-/// Refuses a transaction that uses both a lease and partition-local KV keys, unless the lease's
-/// queue is unpartitioned or has as many partitions as the keys are spread over.
+/// Refuses a transaction that uses partition-local KV keys together with a lease from an
+/// incompatible queue. The queue must be unpartitioned, or have as many partitions as the keys are
+/// spread over.
 pub(crate) fn check_kv_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -43,9 +43,9 @@ pub(crate) struct Plan<'a> {
     split: Option<Box<Split>>,
 }
 
-/// Checks a batch like [`plan`], and [buffers](crate::ops::deferred) it if possible, to be written
-/// together with other publishes of the Raft entry. Otherwise it first writes what earlier commands
-/// have buffered.
+/// Checks a batch like [`plan`]. If possible, the batch is [buffered](crate::ops::deferred), to be
+/// written together with other publishes of the Raft entry. Otherwise the buffered writes of
+/// earlier commands are flushed first.
 pub(crate) fn plan_or_defer<'a, S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -199,9 +199,9 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
             Ok(Reply::Done)
         };
     }
-    // Commit the open transaction only if the command commits that same serial number, and
-    // otherwise abort it. A transaction with an earlier serial can still be open only if its
-    // coordinator has lost data.
+    // Commit the open transaction only if the command is a commit with that transaction's serial
+    // number. Otherwise abort it. A transaction with an earlier serial number can still be open
+    // only if its coordinator has lost data.
     let commits = command.marker() == Marker::Commit && serial == row.serial;
     end_transaction(tx, id, &mut row, commits)?;
     raise_epoch(&mut row, command.epoch);

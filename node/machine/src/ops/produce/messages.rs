@@ -65,7 +65,8 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// The messages of `part`, which was split from this batch, with this batch's other fields.
+    /// Returns a copy of this batch that holds only the messages of `part`, which was split from
+    /// it.
     pub(crate) fn with_parcel<'p>(self, part: &'p Parcel) -> Messages<'p>
     where
         'a: 'p,
@@ -144,8 +145,8 @@ impl<'a> Messages<'a> {
         let is_relayed = matches!(tx.placing, Placing::Arrived | Placing::Passing);
         let row = tx.queue(queue)?;
         // A queue with a schema refuses forwarded copies such as dead letters, because no leader
-        // has validated them. The refused copies wait at their source. A copy relayed from another
-        // partition is stored anyway: refusing it would block the messages behind it.
+        // has validated them. The refused copies wait at their source queue. A copy relayed from
+        // another partition is stored anyway: refusing it would block the messages behind it.
         if self.forwarded && !is_relayed && row.settings.rule() != 0 {
             return Err(Refusal::Invalid {
                 field: "queue",
@@ -174,8 +175,8 @@ impl<'a> Messages<'a> {
         Ok(())
     }
 
-    /// Refuses a workflow run that is sent to a partition other than its key's. Runs with the same
-    /// key could otherwise execute concurrently.
+    /// Refuses a workflow run that is sent to a different partition than the one its key maps to.
+    /// Runs with the same key could otherwise execute concurrently.
     fn check_workflow_partitions(&self, count: u32, chosen: Option<u32>) -> Result<(), Refusal> {
         let is_misplaced = |message: Message| {
             let given = chosen.or(message.partition);

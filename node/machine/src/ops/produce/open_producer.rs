@@ -1,9 +1,10 @@
 //! Opens a producer session. Each open starts a new epoch, which fences in-flight requests of the
 //! old one.
 //!
-//! A client that opens a session by name alone becomes its holder. Only the holder may resume it:
-//! resuming resends unconfirmed messages under their old sequence numbers, which would be mistaken
-//! for duplicates if another client had used the session in between (guarantee P5).
+//! A client that opens a session by name alone becomes its holder, and only the holder may resume
+//! the session. A resuming client resends unconfirmed messages under their old sequence numbers. If
+//! another client had used the session in between, those messages would be mistaken for duplicates
+//! (guarantee P5).
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

@@ -140,10 +140,10 @@ pub(crate) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), 
     Ok(())
 }
 
-/// Resolves the start of a subscription that partition 0 created at the time `start.at`. If the
-/// subscription reaches this partition late, a start of `latest` is moved back to that time, so
-/// that messages published since are not skipped. Otherwise `latest` is kept: shards' clocks
-/// differ, so a time is less exact.
+/// Resolves the start of a subscription that partition 0 created at the time `start.at`. If this
+/// partition learns of the subscription late, a start of `latest` is moved back to that time, so
+/// that messages published since are not skipped. Otherwise `latest` is kept, because the shards'
+/// clocks differ and a start by time is less exact.
 pub(crate) fn resolve_relayed_start<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -1,6 +1,6 @@
-//! Deletes a queue. Its names are removed and its sessions become unusable immediately. Sessions
-//! are cleaned up within the entry's work budget; later ticks remove the rest, along with its
-//! messages and leases.
+//! Deletes a queue. Its names are removed and its consumer sessions become unusable immediately.
+//! The sessions are cleaned up within the entry's work budget. Later ticks remove the remaining
+//! sessions, and the queue's messages and leases.
 
 use crate::command::{DeleteQueue, RemoveQueue};
 use crate::error::Done;

@@ -1,6 +1,6 @@
-//! Deletes a subscription. Its name is removed and its sessions become unusable immediately.
-//! Sessions are cleaned up within the entry's work budget; later ticks remove the rest, along with
-//! its delivery state.
+//! Deletes a subscription. Its name is removed and its consumer sessions become unusable
+//! immediately. The sessions are cleaned up within the entry's work budget. Later ticks remove the
+//! remaining sessions, and the subscription's delivery state.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -26,8 +26,8 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
     Ok(Reply::Done)
 }
 
-/// Removes a subscription. If it was the last one of a queue that is not a log, the caller has to
-/// add another.
+/// Removes a subscription. Every queue except a log needs one, so if this was the last, the caller
+/// must add another.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) -> Result<(), Stop> {
     let queue = id.queue;
     tx.rows.delete(&key::sub_name(queue, name))?;

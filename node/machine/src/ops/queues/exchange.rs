@@ -23,8 +23,9 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
     if command.replace {
         update_exchange(tx, namespace, command)?;
     } else if let Some(mut row) = exchanges::find(&tx.rows, namespace, &command.name)? {
-        // Declaring the same alternate exchange again adds the caller to its owners: the users
-        // whose permissions allow messages to be routed there.
+        // If the caller declares the same alternate exchange again, add the caller to the
+        // exchange's owners. Messages are routed to the alternate exchange with an owner's
+        // permissions.
         let is_same = !row.exchange.alternate.is_empty()
             && row.exchange.alternate == command.exchange.alternate;
         if tx.version >= OUTBOXES && is_same && row.owner.is_some() {
@@ -219,8 +220,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     Ok(Reply::Done)
 }
 
-/// Finds an unlabelled copy of this binding from before version 6, and returns the key of its row.
-/// Those versions did not store labels.
+/// Finds the binding `of` as it was stored before version 6, which did not keep labels. Returns the
+/// key of its row.
 fn find_unlabelled_binding<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
@@ -251,8 +252,9 @@ fn charge_topology_bytes<S: Store>(
     }
     let bytes = TOPOLOGY_OVERHEAD_BYTES + encoded as u64;
     let counts = tx.namespace(namespace)?;
-    // Check only the bytes of exchanges and bindings against the quota. Messages that wait for this
-    // binding may have filled the quota, and must not prevent the binding's creation.
+    // Check only the bytes of exchanges and bindings against the quota. Messages that cannot be
+    // routed until this binding exists may have filled the quota, and must not prevent its
+    // creation.
     quotas::check(
         "bytes",
         counts.topology_bytes + bytes,

@@ -135,15 +135,15 @@ pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) ->
 }
 
 /// Deletes an unused auto-delete queue, or updates when the queue expires. Call after the queue was
-/// renewed or its consumers changed. `had_consumer` means that the changed consumer had been
-/// keeping the queue in use.
+/// renewed or its consumers changed. `had_consumer` means that, before the change, the affected
+/// consumer counted as using the queue.
 pub(crate) fn update_lifetime<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     had_consumer: bool,
 ) -> Result<(), StoreError> {
-    // Return before any read if the Raft entry has an older version. Replicas must agree on an
-    // entry's cost, so it must not read more rows than older builds did.
+    // Return before any read if the Raft entry's version predates queue options. Replicas must
+    // agree on an entry's cost, so this code must not read more rows than older builds did.
     if tx.version < crate::versions::EXCHANGES {
         return Ok(());
     }

@@ -92,8 +92,8 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
 }
 
 /// Returns a subscription's ranges of leased messages, which a purge keeps. Consumers may settle
-/// them at any time, so this Raft entry must carry over all of them. The cost is subtracted from
-/// the budget `left`, and the purge is refused if the budget runs out.
+/// them at any time, so this Raft entry must move all of them to the subscription's new id. The
+/// cost is subtracted from the budget `left`, and the purge is refused if the budget runs out.
 fn leased_ranges<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

@@ -18,8 +18,9 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::{quotas, shared};
 
-/// A batch that an exchange has routed, to be copied to each target queue. If it stores messages or
-/// bodies in reference-counted rows, the caller must call [`Copies::release`] at the end.
+/// A batch that an exchange has routed, to be copied to each target queue. It may store its
+/// messages or their bodies in reference-counted rows. The caller must then finish with
+/// [`Copies::release`].
 #[derive(Default)]
 pub(crate) struct Copies {
     namespace: u32,
@@ -136,8 +137,8 @@ impl Copies {
         })
     }
 
-    /// Reads the messages that an unfinished fan-out has stored, to make the pending copies that
-    /// `of` describes.
+    /// Reads the stored messages of the unfinished fan-out `of`, so that its remaining copies can
+    /// be made.
     pub(crate) fn load(rows: &impl Read, of: &Unsent) -> Result<Self, StoreError> {
         let staged: Staged = row::decode(b"staged", shared::read(rows, of.namespace, of.staged)?)?;
         let one = |stored: StagedMessage| RoutedMessage {
@@ -277,8 +278,8 @@ impl Copies {
             .map_or_else(plain, |lengths| lengths[number as usize])
     }
 
-    /// Roughly how many bytes the messages add to the namespace's usage if they are stored until
-    /// later Raft entries finish the fan-out.
+    /// Estimates how many bytes the namespace's usage grows by if the messages are stored for later
+    /// Raft entries to finish the fan-out.
     pub(crate) fn unshared_bytes(&self) -> u64 {
         let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
         self.compressed

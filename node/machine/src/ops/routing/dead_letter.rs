@@ -131,9 +131,9 @@ fn unvisited_targets(queues: impl IntoIterator<Item = String>, visited: &[String
         .collect()
 }
 
-/// Whether dead letters with other routing keys or headers might be routable, although this one is
-/// blocked for the reason `why`. If the exchange has neither bindings nor an alternate, all dead
-/// letters are blocked, so they stay in one outbox and keep their order.
+/// Whether dead letters with other routing keys or headers might get through, although this one is
+/// blocked for the reason `why`. False if the exchange has neither bindings nor an alternate
+/// exchange. All dead letters are then blocked, so they stay in one outbox and keep their order.
 fn may_route_other_classes<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -221,8 +221,8 @@ fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, S
     ))
 }
 
-/// Builds the dead letter. Returns it with the queues that it must not re-enter, or else the reason
-/// to drop it.
+/// Builds the dead letter. Returns it together with the queues that it must not re-enter. The error
+/// is the reason to drop the dead letter.
 fn build_dead_letter<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -243,8 +243,9 @@ fn build_dead_letter<S: Store>(
     // Ignore the death history if a client has republished the message.
     let earlier = message.values(DEATH_HEADER).filter(|_| of.were_forwarded);
     let mut deaths: Vec<Death<'_>> = earlier.filter_map(|value| Death::parse(value)).collect();
-    // Detect a cycle here too. A forward rule may have sent the message back to this queue, because
-    // forward rules do not check the dead-letter history.
+    // Drop the message if it has already been dead-lettered from this queue since a consumer last
+    // rejected it. A forward rule may have sent it back here, because forward rules do not check
+    // the dead-letter history for cycles.
     let parked = ForwardOn::Parked.as_word();
     let is_rejected = reason == parked || message.values("forwarded-on").any(|on| on == parked);
     if !is_rejected && queues_since_rejection(&deaths).any(|visited| visited == queue) {

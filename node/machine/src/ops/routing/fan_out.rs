@@ -24,8 +24,8 @@ use crate::tx::Tx;
 /// the row is rewritten by each Raft entry that serves some of those queues.
 const TARGETS_PER_ROW: usize = 64;
 
-/// Identifies the outbox that holds a namespace's unfinished fan-outs of publishes. The result is a
-/// template without messages or targets.
+/// Returns a placeholder `Unsent`, without messages or targets. It identifies the outbox in which a
+/// namespace's published messages wait until their fan-out is finished.
 pub(crate) fn publish_template(namespace: u32) -> Unsent {
     Unsent {
         namespace,
@@ -62,8 +62,8 @@ pub(crate) fn fan_out_template(of: &Unsent, number: usize) -> Unsent {
     }
 }
 
-/// Returns how many copies of routed messages in a namespace wait for later Raft entries to store
-/// them, and the id of the oldest unfinished fan-out.
+/// Describes a namespace's unfinished fan-outs of published messages. Returns the number of copies
+/// that later Raft entries must still store, and the id of the oldest such fan-out.
 pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
     let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&publish_template(namespace)))? else {
         return Ok(None);
@@ -213,8 +213,9 @@ pub(crate) fn store_or_move_to_outbox<S: Store>(
     }
 }
 
-/// Finds earlier dead letters with the same routing keys that wait for a binding's owner to regain
-/// permission. Returns the class (group of routing keys) of their outbox, if any.
+/// Finds earlier dead letters that have the same routing keys, and are blocked because a binding's
+/// owner lacks permission. Returns the routing class that identifies their outbox, if there are
+/// any.
 fn find_blocked_routing_class<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &Copies,

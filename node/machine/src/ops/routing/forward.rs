@@ -1,7 +1,6 @@
-//! Publishes the copies of forward rules and dead-letter exchanges after an entry's commands, in
-//! order and within its work budget. A copy that cannot be stored now moves to an
-//! [outbox](crate::outbox). Messages beyond the budget stay in the state, and later entries handle
-//! them before anything newer.
+//! Publishes forwarded copies and dead letters after an entry's commands, in order and within the
+//! entry's work budget. A copy that cannot be stored now moves to an [outbox](crate::outbox).
+//! Messages that exceed the budget are stored, and later entries handle them before anything newer.
 
 use std::collections::VecDeque;
 
@@ -105,8 +104,8 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     delete_kept_bodies(tx, until)
 }
 
-/// Moves the messages that await forwarding from `tx` to `fresh`, and sorts them. The result does
-/// not depend on the order in which commands gave up on the messages.
+/// Moves the messages that await forwarding from `tx` to `fresh`, and sorts them. The result
+/// therefore does not depend on the order in which commands scheduled the copies.
 fn collect_unsent<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
     let mut noted = std::mem::take(&mut tx.unsent);
     noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
@@ -223,9 +222,9 @@ impl Copier {
         Ok(sent)
     }
 
-    /// Tries to copy one message to its dead-letter queue or exchange. If the user who set up the
-    /// forwarding lacks permission, the permissions of `successor`, the rule's current owner, are
-    /// tried. `has_waited` is set if an earlier attempt found no route.
+    /// Tries to copy one message to its dead-letter queue or exchange. `successor` is the current
+    /// owner of the forward rule or dead-letter setting. That user's permissions apply if the
+    /// original owner lacks permission. `has_waited` is set if an earlier attempt found no route.
     pub(crate) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -256,7 +255,8 @@ impl Copier {
         }
         let message = self.read_message(tx, of, number)?;
         // Let a copy from a compacted log exceed the quota. Compaction cannot free the original's
-        // chunk while the copy waits, so a full quota could block both forever.
+        // chunk while the copy waits. With a full quota, the copy and compaction could otherwise
+        // wait for each other forever.
         tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, of, number, to, &message, has_waited, permits)?,

@@ -1,5 +1,5 @@
-//! Retries dead letters and other copies that their targets could not accept, when their outbox's
-//! timer has fired. Works in order and within the work budget.
+//! Retries the dead letters and other copies that wait in an outbox because their target could not
+//! accept them. Runs when the outbox's timer fires, in order and within the work budget.
 
 use bytes::Bytes;
 
@@ -94,9 +94,9 @@ fn drain<S: Store>(
     Ok(blocked)
 }
 
-/// Returns whether the pending copies were discarded because their source was purged or deleted.
-/// Also returns the current owner of their forward rule. If the original owner was deleted, the
-/// current one stands in, so that the copies do not wait forever.
+/// Returns whether the source of these pending copies was purged or deleted, which discards them.
+/// Also returns the current owner of their forward rule. That user's permissions apply if the
+/// original owner was deleted, so that the copies do not wait forever.
 fn read_purge_status_and_owner<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

@@ -143,8 +143,8 @@ pub(crate) fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>
         .sum()
 }
 
-/// Relays a batch that was published through an exchange to partition 0, using the routes in the
-/// command. Each target queue has its own outbox, so that a full queue delays no other.
+/// Relays a batch to partition 0, after an exchange has routed it. The command carries the routes.
+/// Each target queue has its own outbox, so that a full queue delays no other.
 fn relay_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     from: split::Sender<'_>,
@@ -299,8 +299,8 @@ impl Batch {
         Ok(positions)
     }
 
-    /// Defers storing the routed messages in these queues to later Raft entries. A queue refuses
-    /// the new messages if earlier copies for it are still blocked.
+    /// Leaves it to later Raft entries to store the routed messages in the queues in `later`. A
+    /// queue refuses the new messages if earlier copies for it are still blocked.
     fn defer<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,

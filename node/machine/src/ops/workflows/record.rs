@@ -22,15 +22,15 @@ use crate::workflows::settings::Limits;
 use crate::workflows::{cleanup, end, sub_of};
 
 /// The hard limit on a workflow journal, as a multiple of its configured limit. It only stops a
-/// misbehaving worker. A correct worker parks the run at the configured limit, but must still
-/// record unfinished steps and compensation. Only entries written by workers count, because step
-/// outcomes and relayed signals cannot be refused.
+/// misbehaving worker. A correct worker parks the run at the configured limit, but needs some room
+/// beyond it to record unfinished steps and compensation. Only entries written by workers count,
+/// because step outcomes and relayed signals cannot be refused.
 const OVERRUN_FACTOR: u64 = 4;
 const OVERRUN_ENTRIES: u64 = 1024;
 const OVERRUN_BYTES: u64 = 64 << 20;
 
-/// Applies a worker's journal update. Returns the workflow run, and the first number and the time
-/// of the appended entries.
+/// Applies a worker's journal update. Returns the workflow run, the number of the first appended
+/// entry, and the time of the append.
 pub(in crate::ops) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -203,8 +203,8 @@ fn apply_next_state<S: Store>(
             };
             Some((Outcome::Release, delay_ms))
         }
-        // Do not park a workflow run if the worker has not seen its latest cancel or resume. Had
-        // that request arrived a moment later, it would have unparked the run.
+        // Do not park a workflow run if the worker has not seen the latest cancel or resume request
+        // for it. Had that request arrived a moment later, it would have unparked the run.
         Then::Park | Then::Retry if has_unseen_command => Some((Outcome::Release, 0)),
         // A cancel that was already confirmed wins over completion. Release the workflow run, so
         // that the next worker undoes its steps.

@@ -62,7 +62,8 @@ pub(in crate::ops) fn check_outbound_quota<S: Store>(
 
 /// The bytes by which a relayed message may exceed the byte quota. Workflow journals must not block
 /// relaying: a journal is freed only after its run finishes, and the run may be waiting for a later
-/// relayed message. Starts and signals grow the journals, so their allowance is capped.
+/// relayed message. The allowance is capped for signals and for messages that start runs, because
+/// they grow the journals.
 pub(in crate::ops) fn relayed_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -201,8 +202,8 @@ fn publish_step<S: Store>(
         found => found?,
     };
     address.entry.is_of_run = tx.sub(sub)?.is_workflow;
-    // A child workflow run frees its space only when it ends, so hold back part of the quota
-    // reserve for the child's own steps.
+    // A child workflow run frees its space only when it ends, and it needs space for its steps to
+    // get there. So starting a child may use only part of the quota reserve for steps.
     let withheld = if address.entry.is_of_run {
         tx.quota_allowance.min(STEPS_RESERVE_BYTES / 2)
     } else {
@@ -282,7 +283,7 @@ fn send_signal<S: Store>(
         check_signal_quota(tx, run.queue, &signal, !can_refuse)?;
     }
     let mut journal = OpenJournal::of(tx, run)?;
-    journal.remember_signal(tx, &signal.id)?;
+    journal.store_signal_id(tx, &signal.id)?;
     match journal.header.finished() {
         Some(_) => store_late_signal(tx, journal, signal)?,
         None => journal.deliver(tx, signal)?,
@@ -304,8 +305,8 @@ fn store_late_signal<S: Store>(
 }
 
 /// Stores a relayed signal for an unknown workflow run. All such signals go into the journal of one
-/// placeholder run, which is marked as failed. They are then listed, forwarded and expired like
-/// other unread signals.
+/// placeholder run, which is marked as failed. The signals are then listed, forwarded and expired
+/// like other unread signals.
 fn store_stray_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
