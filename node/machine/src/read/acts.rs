@@ -18,8 +18,8 @@ pub struct Acts {
 }
 
 /// Lists audit records from number `from` (0 means the first), skipping those before `since_ms`.
-/// Returns at most `limit` (0 or more than 1000 mean 1000). A non-empty `user` filters by name, so
-/// a page may be short.
+/// Returns at most `limit` (0 or more than 1000 mean 1000). A non-empty `user` selects that user's
+/// records. A call reads a bounded number of rows, so a page may then be short.
 pub fn acts(
     store: &impl Read,
     since_ms: u64,

@@ -57,8 +57,8 @@ pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u
     Ok(found)
 }
 
-/// The last position, lease token and KV version used by this shard's previous namespace of this
-/// name.
+/// The last position, lease token and KV version of the deleted namespace that had this name in
+/// this shard.
 pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError> {
     let former: Option<Ends> = row::get(
         store,

@@ -13,9 +13,10 @@ use crate::owner::Owners;
 use crate::routes;
 use crate::store::Read;
 
-/// The compression setting of the queue that a batch is published to. A queue stores a routed batch
-/// compressed only if it gets the whole batch. So the leader compresses a routed batch only if its
-/// first and last messages reach the same queues, and those queues all have the same setting.
+/// The compression setting that the leader applies to a batch: that of its target queue. A routed
+/// batch may have several targets, and a queue stores it compressed only if it gets the whole
+/// batch. So a routed batch is compressed only if its first and last messages reach the same
+/// queues, and those queues all have the same setting.
 pub fn compression(
     store: &impl Read,
     to: (&str, &str),

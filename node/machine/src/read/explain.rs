@@ -32,8 +32,8 @@ pub enum Obstacle {
         /// When the fan-in times out. 0 means never.
         until_ms: u64,
     },
-    /// Changes to fan-ins or events that other partitions relayed were rejected, because they did
-    /// not match the stored state.
+    /// Other partitions relayed changes to fan-ins or events, and those changes were rejected
+    /// because they did not match the stored state.
     StepRejected {
         /// The KV key of the fan-in or event whose change was rejected last.
         name: String,
@@ -184,9 +184,10 @@ pub enum Obstacle {
     },
 }
 
-/// Lists the reasons why a subscription is not delivering, most serious first, with its statistics.
-/// Examines at most 100 keys and consumers. The list is empty only while deliveries are waiting for
-/// a later Raft entry to assign them. Refused if there is no such subscription.
+/// Lists the reasons why a subscription is not delivering, most serious first. Also returns the
+/// subscription's statistics. Examines at most 100 keys and consumers. The list is empty only while
+/// messages wait for a later Raft entry to assign them to consumers. Refused if there is no such
+/// subscription.
 pub fn explain(
     store: &impl Read,
     namespace: &str,

@@ -23,7 +23,8 @@ pub struct Held {
 }
 
 impl Held {
-    /// Whether the lease with this token was held at the time of this read, or assigned later.
+    /// Whether the consumer may hold the lease with this token: either it did at the time of this
+    /// read, or the token had not been issued yet.
     pub fn may_hold(&self, token: u64) -> bool {
         let within = |lease: &Lease| {
             (lease.first_token..lease.first_token + u64::from(lease.count)).contains(&token)

@@ -73,10 +73,12 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
     Ok(found)
 }
 
-/// Checks a `Join` (a change to a fan-in or event) as if its transaction ran in this partition. A
-/// full queue does not cause a refusal, because a relayed join's message can wait for space. The
-/// message needs only the fields that decide whether its queue accepts it. If `join.removes` is
-/// set, the check assumes that the transaction deletes the join's record first.
+/// Checks whether a `Join` (a change to a fan-in or event) would be accepted if its transaction ran
+/// in this partition. A full queue does not cause a refusal, because a relayed join's message can
+/// wait for space.
+///
+/// The caller may omit message fields that do not affect whether the queue accepts the message. If
+/// `join.removes` is set, the check assumes that the transaction deletes the join's record first.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
     crate::validate::check_join(&Join {
         removes: false,
@@ -164,7 +166,7 @@ fn exceeds_backlog_share(messages: u64, bytes: u64) -> bool {
     messages >= PENDING_COPIES_MAX / BACKLOG_SHARE || bytes >= TRANSIT_BYTES_MAX / BACKLOG_SHARE
 }
 
-fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
+fn joins_outbox_key(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
     let to_first = Transit {
         cargo: Cargo::Joins.into(),
         ..Transit::default()
@@ -175,22 +177,23 @@ fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
     ))
 }
 
-/// Whether this partition's outbox of `Join`s is fuller than one blocked queue may make it. If so,
-/// the partition must refuse new `Join`s for any queue with a relay backlog.
+/// Whether this partition's outbox of `Join`s exceeds the share that a single blocked queue may
+/// fill. If so, the partition must refuse new `Join`s for any queue with a relay backlog.
 pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
-    let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
+    let outbox: Transit =
+        row::get(store, &joins_outbox_key(store, namespace)?)?.unwrap_or_default();
     Ok(exceeds_backlog_share(outbox.messages, outbox.bytes))
 }
 
-/// For each given queue and message key, finds the last `Join` that will publish a message with
-/// that queue and key. Only `Join`s that this partition is still relaying count. If there are none,
-/// the iterator `messages` is not consumed.
+/// For each pair of queue and message key in `messages`, finds the last `Join` that will publish to
+/// that queue with that key. Returns their relay numbers. Only `Join`s that this partition is still
+/// relaying count. If it is relaying none, the iterator is not consumed.
 pub fn joins_ahead<'a>(
     store: &impl Read,
     namespace: &str,
     messages: impl Iterator<Item = (&'a str, Bytes)>,
 ) -> Result<Vec<Span>, ReadError> {
-    let outbox = joins_outbox(store, namespace)?;
+    let outbox = joins_outbox_key(store, namespace)?;
     if store.get(&outbox)?.is_none() {
         return Ok(Vec::new());
     }
@@ -260,8 +263,9 @@ fn last_relay_number_with_tag(
     last.map(|(place, _)| key::last_u64(&place)).transpose()
 }
 
-/// Whether the fan-in or event under `key` is incomplete and can still complete. A fan-in then
-/// lacks a child, and an event lacks either its signal or its wait.
+/// Whether the fan-in or event under `key` is incomplete and can still complete. An incomplete
+/// fan-in has an unfinished child. An incomplete event has a signal but no wait, or a wait but no
+/// signal.
 pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let Ok(key) = KvKey::of(key) else {

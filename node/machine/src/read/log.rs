@@ -211,8 +211,8 @@ pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64,
         + size.map_or(0, |size| size.kept / log::size::BYTE))
 }
 
-/// A subscription's settings, its queue's id and its own permanent id. The two ids distinguish it
-/// from all other subscriptions that have had the same name.
+/// Returns a subscription's settings, the id of its queue, and the subscription's permanent id. The
+/// two ids distinguish it from all other subscriptions that have had the same name.
 pub fn sub_identity(
     store: &impl Read,
     namespace: &str,

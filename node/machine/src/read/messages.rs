@@ -109,9 +109,9 @@ pub fn messages(
         }
         .into());
     }
-    // If only the latest message per key is retained, an absent message counts as superseded from
-    // `removed_to` on. Below that position, it may have been removed by another limit, or with an
-    // earlier queue of this name.
+    // If only the latest message per key is retained, an absent message at or after `removed_to`
+    // counts as superseded. An earlier one may instead have been removed by another retention
+    // limit, or deleted with an earlier queue of this name.
     let removed_to = row.passed_to.max(row.former_last + 1).max(trimmed_to);
     let is_log = row.log.is_some();
     let end = stable.max(from);

@@ -5,18 +5,18 @@ use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};
 use crate::tables::{Table, key, time};
 
 /// After a data loss, positions, tokens and ids resume at the Unix time in microseconds. That
-/// exceeds every number issued before, even in the lost part of the log, unless a million numbers
-/// were issued per second throughout. JSON and databases represent such numbers exactly until the
-/// year 2255.
+/// exceeds every number issued before, even in the lost part of the log, unless the cluster had
+/// always issued a million numbers per second. JSON and databases represent such numbers exactly
+/// until the year 2255.
 pub const NUMBERS_PER_MS: u64 = 1000;
 /// How many positions, tokens and ids to skip after a data loss if the clock cannot be used: as
 /// many as a queue uses in eleven days at 100,000 messages per second.
 const LOST_MAX: u64 = 100_000_000_000;
 
-/// The value for [`BeginEpoch`](crate::command::BeginEpoch) if only this replica's state survives:
-/// it is above any position, token or id that the lost members may have issued. Scans every queue
-/// and subscription. `wall_ms` is the time in milliseconds since 1970. Fails only if the store
-/// does.
+/// The number at which [`BeginEpoch`](crate::command::BeginEpoch) should resume positions, tokens
+/// and ids if only this replica's state survives. It is above any that the lost members may have
+/// issued. Scans every queue and subscription. `wall_ms` is the time in milliseconds since 1970.
+/// Fails only if the store does.
 pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreError> {
     let ids: Ids = row::get(store, &key::ids())?.unwrap_or_default();
     let mut highest = ids

@@ -70,8 +70,8 @@ pub struct Onward {
     pub span: Span,
 }
 
-/// Runs in the partition that received `parcels` from another partition's `outbox`. Finds which of
-/// those batches have messages that are still being passed on to further partitions.
+/// Finds the batches among `parcels` whose messages this partition is still passing on to further
+/// partitions. Runs in the partition that received those batches from `outbox`.
 pub fn onward(
     store: &impl Read,
     outbox: &Relay,
@@ -104,9 +104,9 @@ pub fn onward(
     Ok(found)
 }
 
-/// Reads the record that tracked passed-on messages before version 7: one per source outbox,
-/// instead of one per batch. Returns it only if some of the messages have not reached their final
-/// partition.
+/// Reads how versions before 7 tracked the messages that this partition passed on: in one record
+/// per source outbox, instead of one per batch. Returns the record only if some of its messages
+/// have not reached their final partition.
 fn legacy_relay_progress(
     store: &impl Read,
     namespace: u32,

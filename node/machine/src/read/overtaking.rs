@@ -20,9 +20,9 @@ pub struct Queued {
     /// Whether the batch may be relayed ahead of earlier ones. True if it holds a child workflow
     /// run, a signal, a cancel or a resume.
     pub may_overtake: bool,
-    /// The hashes by which batches are ordered: batches that share a hash are relayed in order. A
-    /// batch that starts workflow runs has the hashes of their keys. A signal has the hash of its
-    /// run's id. A cancel has none.
+    /// The batch's ordering hashes. Batches that share a hash are relayed in order. A batch that
+    /// starts workflow runs has the hashes of their keys. A signal has the hash of its run's id. A
+    /// cancel has none.
     pub sequences: Vec<u64>,
 }
 

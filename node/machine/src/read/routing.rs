@@ -101,8 +101,9 @@ pub fn routing(
     })
 }
 
-/// Lists the queues that have a schema and that exchanges route these messages to, sorted by name.
-/// Unlike [`routing`], this refuses no message: the state machine does that later.
+/// Lists the queues that exchanges route these messages to, sorted by name. Only queues with a
+/// schema are included. Unlike [`routing`], this refuses no message: the state machine does that
+/// later.
 pub fn reached_queues(
     store: &impl Read,
     namespace: &str,

@@ -19,8 +19,8 @@ use crate::workflows::settings::Limits;
 
 /// The maximum number of parked workflow runs to search for the one that blocks a key.
 const PARKED_SEARCH_MAX: usize = 1000;
-/// How long after the first use of a patch (a versioned change to a workflow's code) workers with
-/// the old code may still be running.
+/// How long a deployment may take. Workers with the old code may still be running for this long
+/// after a run first takes a patch (a versioned change to a workflow's code).
 const DEPLOYMENT_MS: u64 = 3_600_000;
 
 /// A workflow run, without its journal.

@@ -150,9 +150,10 @@ pub(super) fn compute_stat(
     })
 }
 
-/// How many of `bytes` compression saves, for messages between position `first` in `chunk` and the
-/// end of the queue. The result uses the average compression ratio of that range, so it is an
-/// estimate if the messages have gaps.
+/// Estimates how many bytes compression saves on messages with a total size of `bytes`. The
+/// messages lie between the position `first`, which is in `chunk`, and the end of the queue. The
+/// estimate uses the average compression ratio of that range, so it is inexact if they are only
+/// part of the range.
 pub(super) fn saved_bytes(queue: &Queue, chunk: &Chunk, first: u64, bytes: u64) -> u64 {
     let all = queue
         .bytes_published

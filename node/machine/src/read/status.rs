@@ -114,10 +114,10 @@ fn status_from_row(kept: row::Status) -> Status {
     }
 }
 
-/// Like [`status`], but also handles the message that a wait for an event publishes. While that
-/// message is being relayed to another partition, it is reported as delayed, not cancelled. Once it
-/// has arrived, the result is `None`. If the wait has no delayed message as its timer, the reported
-/// position is 0.
+/// Like [`status`], but `id` may also name the message that is published when a wait for an event
+/// ends. While that message is being relayed to another partition, it is reported as delayed, not
+/// cancelled. Once it has arrived, the result is `None`. If the wait has no delayed message as its
+/// timer, the reported position is 0.
 pub fn current_status(
     store: &impl Read,
     namespace: &str,

@@ -106,8 +106,8 @@ pub fn stopped_bindings(
 }
 
 /// Whether a publish that fans out over several Raft entries has yet to reach some of its queues.
-/// [`Transacted::fan_out`](crate::reply::Transacted) identifies it. Copies that only wait for space
-/// in their queue do not count.
+/// `fan_out` is the id from [`Transacted::fan_out`](crate::reply::Transacted). Copies that only
+/// wait for space in their queue do not count.
 pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Result<bool, ReadError> {
     let backlog = ops::backlog(store, lookup::namespace(store, namespace)?)?;
     Ok(backlog.is_some_and(|(_, oldest)| oldest <= fan_out))

@@ -42,8 +42,8 @@ pub struct Outbound {
 /// A parcel (a batch of messages) that waits in an outbox to another partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The relay numbers of the batch's messages: their sequence numbers among all that this shard
-    /// relays.
+    /// The relay numbers of the batch's messages. A shard numbers all the messages that it relays
+    /// in one increasing sequence.
     pub numbers: Range<u64>,
     /// The partitions that must receive the batch; empty if its queue was deleted.
     pub targets: Range<u32>,
@@ -51,8 +51,8 @@ pub struct Waiting {
     pub queue: String,
 }
 
-/// Lists the outboxes in which items wait to be relayed to other partitions: those of one
-/// partition, or of the whole shard.
+/// Lists the outboxes in which items wait to be relayed to other partitions. Covers the partition
+/// `namespace` if given, or else the whole shard.
 pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbound>, ReadError> {
     let id = namespace
         .map(|name| lookup::namespace(store, name))
@@ -221,7 +221,7 @@ pub fn relay(
     let cargo = outbox.cargo.into();
     let queue = outbox.queue.clone();
     let floor = if outbox.cargo == Cargo::Unplaced {
-        oldest_parcel(store)?
+        oldest_parcel_number(store)?
     } else {
         0
     };
@@ -236,7 +236,7 @@ pub fn relay(
     })
 }
 
-fn oldest_parcel(store: &impl Read) -> Result<u64, StoreError> {
+fn oldest_parcel_number(store: &impl Read) -> Result<u64, StoreError> {
     let all = key::all(Table::Parcel);
     store
         .first(&all, &all.end())?
@@ -252,8 +252,8 @@ pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreE
         .transpose()
 }
 
-/// The relay number of a queue's latest definition (its settings and subscriptions), if that has
-/// not reached all partitions yet.
+/// The relay number of a queue's latest definition (its settings and subscriptions). `None` once
+/// the definition has reached all partitions.
 pub fn defining(
     store: &impl Read,
     namespace: &str,
@@ -354,8 +354,8 @@ pub fn check_target(
     }
 }
 
-/// If this partition has messages waiting to be relayed to partition 0, the name of one of their
-/// queues.
+/// The name of a queue for which this partition has messages waiting to be relayed to partition 0,
+/// if there is one.
 pub fn awaited_queue(store: &impl Read, namespace: &str) -> Result<Option<String>, ReadError> {
     let mut all = outboxes(store, Some(namespace))?.into_iter();
     Ok(all

@@ -23,13 +23,14 @@ const OUTBOXES_MAX: usize = 100;
 pub enum Warning {
     /// A forward rule's target queue does not exist.
     NoTarget(String, String),
-    /// A forward rule is stopped, because its owner was deleted or lacks a permission for it.
+    /// A forward rule is stopped, because its owner was deleted, or may not read the source queue
+    /// or publish to the target.
     RuleStopped(String, String),
     /// The forward rules form a cycle back to this queue. A copy that returns here is not forwarded
     /// again.
     Cycle(String, String),
-    /// A subject route is stopped, because its owner was deleted or may not consume all its
-    /// subjects.
+    /// A subject route is stopped, because its owner was deleted or may not consume all the
+    /// subjects that the route matches.
     RouteStopped(String),
     /// A binding from this exchange to the queue is stopped, because none of its owners has the
     /// required permissions.
@@ -37,8 +38,8 @@ pub enum Warning {
     /// Dead-lettering to this exchange is stopped, because none of the rule's owners has the
     /// required permissions.
     DeadLetterStopped(String),
-    /// Dead letters or forwarded copies are blocked. The fields are their target, their number and
-    /// the reason.
+    /// Dead letters or forwarded copies are blocked. The fields are the target, the number of
+    /// blocked copies and the reason.
     CopiesBlocked(String, u64, Blocked),
     /// The queue has a dead-letter exchange, and this many of its dead letters or other copies were
     /// dropped.

@@ -26,7 +26,7 @@ const HEAD_BYTES: usize = 1 + 8 + 16 + 8;
 const END_BYTES: usize = 4;
 const TIME_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
-/// Messages below this size are copied for callers that keep them. A slice would keep the whole
+/// A message below this size is copied if the caller will keep it. A slice would keep the whole
 /// Raft entry in memory, which can be 17 MiB.
 const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 
@@ -94,7 +94,7 @@ fn columns_width(flags: u8) -> usize {
 
 /// The length of a chunk row's header, which precedes the messages' end offsets. `None` if the row
 /// is too short to tell.
-fn head_bytes(row: &[u8]) -> Option<usize> {
+fn header_length(row: &[u8]) -> Option<usize> {
     let bits = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?);
     let optional = [
         (bits & SAVED != 0, TIME_BYTES),
@@ -188,7 +188,7 @@ impl Chunk {
                 row.len()
             ))
         };
-        let head = head_bytes(&row).ok_or_else(bad)?;
+        let head = header_length(&row).ok_or_else(bad)?;
         let each = END_BYTES + columns_width(row[0]);
         if row.len() <= head || !(row.len() - head).is_multiple_of(each) {
             return Err(bad());
@@ -212,7 +212,7 @@ impl Chunk {
     }
 
     /// Whether the chunk has a single message whose body is shared with other queues. The chunk's
-    /// own body row then omits that body.
+    /// body row then holds the encoded message without that body.
     pub(crate) fn is_linked(&self, body: &[u8]) -> bool {
         self.count == 1 && self.compressed_bytes().is_none() && body.len() < self.offset(self.end())
     }
@@ -506,8 +506,8 @@ pub(crate) fn bytes_of(
     Ok(last.bytes_up_to(to).saturating_sub(first.bytes_up_to(from)))
 }
 
-/// The number of messages, starting at `first`, whose encoded sizes add up to `bytes` or more.
-/// Returns at least 1, and at most `count`.
+/// How many messages, starting at `first`, are needed to reach an encoded size of `bytes`. Returns
+/// at least 1, and at most `count`.
 pub(crate) fn count_to_reach_bytes(
     rows: &impl Read,
     queue: QueueId,

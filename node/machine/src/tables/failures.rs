@@ -8,8 +8,8 @@ pub(crate) struct Failures {
     pub failures: Vec<Failure>,
     #[prost(bytes = "bytes", tag = "2")]
     pub progress: bytes::Bytes,
-    /// The bytes that this row counts against the byte quota, through its namespace's
-    /// `failure_bytes`. 0 if it was written before version 7.
+    /// The bytes that this row adds to its namespace's `failure_bytes`, which count against the
+    /// byte quota. 0 if the row was written before version 7.
     #[prost(uint64, tag = "3")]
     pub counted_bytes: u64,
 }

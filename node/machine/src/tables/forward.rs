@@ -10,8 +10,8 @@ use crate::command::{Forward, ForwardOn};
 pub(crate) struct Forwarding {
     #[prost(message, required, tag = "1")]
     pub rules: Forward,
-    /// The name of the source queue. With the subscription's name, it goes into the headers of
-    /// forwarded copies.
+    /// The name of the source queue. Forwarded copies carry it in a header, as they do the
+    /// subscription's name.
     #[prost(string, tag = "2")]
     pub queue: String,
     #[prost(string, tag = "3")]
@@ -62,7 +62,7 @@ pub(crate) struct Unsent {
     /// The user who set the forward rule, and whose permissions apply to the copies.
     #[prost(message, optional, tag = "15")]
     pub owner: Option<Owner>,
-    /// Whether the original messages were themselves forwarded copies, instead of published by a
+    /// Whether the original messages were themselves forwarded copies, and not published by a
     /// client.
     #[prost(bool, tag = "16")]
     pub were_forwarded: bool,
@@ -89,16 +89,16 @@ pub(crate) struct Unsent {
     /// do not hold up copies that can be delivered.
     #[prost(message, optional, tag = "22")]
     pub class: Option<Class>,
-    /// Set if the dead letter's target queues were reachable only through bindings whose owners
-    /// lack permission. Each attempt then has to route it again.
+    /// Set if every binding that led to the dead letter's target queues was stopped, because its
+    /// owners lack permission. Each attempt then has to route the dead letter again.
     #[prost(bool, tag = "23")]
     pub stopped: bool,
 }
 
 /// A routing class: a group of dead letters or forwarded copies that are blocked by their own
 /// content, such as their routing keys. Each class waits in its own outbox, so that it does not
-/// hold up other classes. `Class::default()` holds the copies that their target queue rejects as
-/// unsuitable.
+/// hold up other classes. `Class::default()` holds the copies that lack something their target
+/// queue requires, such as a key.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Class {
     /// The hash of a dead letter's routing keys and of the headers that bindings match on.
@@ -171,8 +171,8 @@ impl Unsent {
         }
     }
 
-    /// The encoded size of the original messages of the first `count` pending copies. This is 0 for
-    /// a fan-out, which stores its messages only once.
+    /// The encoded size of the messages that the first `count` pending copies are made from. This
+    /// is 0 for a fan-out, which stores its messages only once for all copies.
     pub(crate) fn bytes(&self, count: usize) -> u64 {
         self.lengths
             .iter()

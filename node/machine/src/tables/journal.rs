@@ -123,7 +123,7 @@ pub(crate) struct Journal {
     /// if there is none.
     #[prost(uint64, tag = "19")]
     pub last_command: u64,
-    /// When the workflow run asked to be woken at its last suspension. See
+    /// The wake-up time that the workflow run requested when it last suspended. See
     /// [`crate::command::Record::until_ms`].
     #[prost(uint64, tag = "20")]
     pub until_ms: u64,
@@ -136,8 +136,7 @@ pub(crate) struct Journal {
     pub recorded_entries: u64,
     #[prost(uint64, tag = "23")]
     pub recorded_bytes: u64,
-    /// How many of the signals that the workflow run left unread have been forwarded to another
-    /// queue.
+    /// How many of the workflow run's unread signals have been forwarded to another queue.
     #[prost(uint64, tag = "24")]
     pub forwarded: u64,
 }
@@ -148,8 +147,8 @@ pub(crate) struct SignalId {
     /// The number of the journal entry that holds the signal.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// After this time, the id no longer deduplicates signals, provided that the run has restarted
-    /// since the signal arrived.
+    /// When the id expires, and stops deduplicating signals. It expires only if the run has
+    /// restarted since the signal arrived.
     #[prost(uint64, tag = "2")]
     pub expires_ms: u64,
 }

@@ -454,8 +454,8 @@ pub(crate) fn garbage_queue(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(1).queue(id)
 }
 
-/// The key of the marker that schedules deleting the rows under a subscription id that is no longer
-/// used.
+/// The key of the marker for a subscription id that is no longer used. The marker schedules the
+/// deletion of that id's rows.
 pub(crate) fn garbage_sub(id: SubId) -> Key {
     Key::table(Table::Garbage).u8(3).sub(id)
 }
@@ -496,8 +496,8 @@ pub(crate) fn all_ended_sessions() -> Key {
 }
 
 /// The key of the marker for a subscription whose deliveries did not fit in an entry's work budget.
-/// Set `reached` if the subscription has already been served once. Its marker then sorts after
-/// those of subscriptions that are still waiting.
+/// Set `reached` if the subscription has already been served once. Its marker then sorts after the
+/// markers of subscriptions that have not been served yet.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }

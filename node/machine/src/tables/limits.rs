@@ -15,7 +15,8 @@ pub(crate) struct Limits {
     pub concurrency: u32,
 }
 
-/// The counters by which a subscription's limits apply to one tenant. See [`super::Table::Tenant`].
+/// One tenant's counters for a subscription's rate and concurrency limits. See
+/// [`super::Table::Tenant`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Tenant {
     #[prost(uint64, tag = "1")]

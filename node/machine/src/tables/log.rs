@@ -219,8 +219,8 @@ pub(crate) struct Appender {
     /// When the producer's expiry timer fires.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
-    /// The bytes that this row counts against the byte quota, through its namespace's
-    /// `appender_bytes`. 0 if it was written before version 7.
+    /// The bytes that this row adds to its namespace's `appender_bytes`, which count against the
+    /// byte quota. 0 if the row was written before version 7.
     #[prost(uint64, tag = "9")]
     pub counted_bytes: u64,
 }

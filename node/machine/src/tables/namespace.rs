@@ -57,12 +57,13 @@ pub(crate) struct Namespace {
     /// The number of exchanges, excluding the built-in ones.
     #[prost(uint64, tag = "17")]
     pub exchanges: u64,
-    /// Bindings to auto-delete exchanges. Their number is limited, to bound the work of a cascading
-    /// deletion.
+    /// The number of bindings to auto-delete exchanges. It is limited, to bound the work of a
+    /// cascading deletion.
     #[prost(uint64, tag = "18")]
     pub cascading: u64,
-    /// The size of the message bodies that are shared by several queues, plus those that remain
-    /// stored only because dead letters or other copies still need them.
+    /// The size of the message bodies that no single queue accounts for. These are the bodies that
+    /// several queues share, and the bodies that stay stored only for pending dead letters or other
+    /// copies.
     #[prost(uint64, tag = "19")]
     pub pinned_bytes: u64,
     /// The size of the namespace's exchanges and bindings.
@@ -89,7 +90,7 @@ pub(crate) struct Namespace {
     /// may combine such keys with a queue's leases only if the queue has this many partitions.
     #[prost(uint32, tag = "26")]
     pub key_partitions: u32,
-    /// Whether all of the namespace's partitioned queues date from version 7 or later.
+    /// Whether all of the namespace's partitioned queues were partitioned in version 7 or later.
     #[prost(bool, tag = "27")]
     pub is_partitioned_since_joins: bool,
     /// Set if only Kafka topics without subscriptions have determined `key_partitions`. Another
@@ -106,8 +107,8 @@ pub(crate) struct Namespace {
     /// The size of the journals of the namespace's workflow runs.
     #[prost(uint64, tag = "31")]
     pub journal_bytes: u64,
-    /// Whether a queue in any partition is known to have had a [schema rule](crate::rules). Since
-    /// version 7.
+    /// Whether this partition knows that some queue of the namespace has ever had a [schema
+    /// rule](crate::rules). Since version 7.
     #[prost(bool, tag = "32")]
     pub has_rules: bool,
 }
@@ -131,8 +132,8 @@ impl Namespace {
         .fold(self.bytes, u64::saturating_add)
     }
 
-    /// The key and byte counters for idempotency key records if `of_records` is set, and otherwise
-    /// for the rest of the KV.
+    /// The key and byte counters of one part of the KV: the idempotency key records if `of_records`
+    /// is set, and otherwise all other keys.
     pub(crate) fn kv_counters(&mut self, of_records: bool) -> (&mut u64, &mut u64) {
         match of_records {
             true => (&mut self.records, &mut self.record_bytes),

@@ -28,8 +28,8 @@ pub(crate) struct Outbox {
     /// When the outbox's retry timer in [`super::Table::Deadline`] fires.
     #[prost(uint64, tag = "7")]
     pub due_ms: u64,
-    /// Copies in pending rows below this sequence number have already waited for a missing exchange
-    /// or route. Such copies are never dropped as unroutable.
+    /// A sequence number in [`super::Table::Pending`]. The copies in earlier rows have already
+    /// waited for a missing exchange or route, and so are never dropped as unroutable.
     #[prost(uint64, tag = "8")]
     pub waited_below: u64,
 }

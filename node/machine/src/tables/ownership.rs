@@ -116,8 +116,8 @@ pub(crate) fn namespace_of_key(key: &[u8]) -> Option<u32> {
 
 /// The result of one step of a scan for the rows of the namespaces that a split moves.
 pub(crate) struct Scanned {
-    /// The row found, if it belongs to a scanned namespace or to [any](RowOwner::Any): its key,
-    /// value and owner.
+    /// The key, value and owner of the row found. `None` unless the row belongs to a scanned
+    /// namespace, or may go to [any shard](RowOwner::Any).
     pub(crate) row: Option<(Bytes, Bytes, RowOwner)>,
     /// Where the scan continues.
     pub(crate) next: Key,

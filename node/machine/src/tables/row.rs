@@ -168,7 +168,8 @@ pub(crate) struct Queue {
     /// outboxes.
     #[prost(uint64, tag = "20")]
     pub purges: u64,
-    /// How many of the pending copies were published to this queue and are waiting for space in it.
+    /// How many of the `pending` copies are incoming: they were published to this queue, and wait
+    /// for space in it.
     #[prost(uint64, tag = "21")]
     pub inbound: u64,
     /// The limit on ready messages, copied from the queue's options.
@@ -185,8 +186,8 @@ pub(crate) struct Queue {
     /// [`super::Table::Status`].
     #[prost(uint64, tag = "25")]
     pub status_bytes: u64,
-    /// The header names by which the queue's waiting dead letters are sorted into separate
-    /// outboxes. While the queue has outboxes, names are only added to this list.
+    /// The names of the headers that help to decide which outbox a blocked dead letter waits in.
+    /// While the queue has outboxes, names are added to this list but never removed.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
     /// For each subscription that keeps message statuses, the id under which they are stored. See
@@ -204,13 +205,15 @@ pub(crate) struct Queue {
     /// The bytes that compression saved out of `bytes_published`.
     #[prost(uint64, tag = "31")]
     pub bytes_saved: u64,
-    /// How many times the queue was purged since version 7. A wait for an event uses this count to
-    /// detect a purge, if the wait has no delayed message in the queue as its timer.
+    /// How many times the queue was purged since version 7. A wait for an event usually has a
+    /// delayed message in the queue as its timer. A wait without one uses this count to detect a
+    /// purge.
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
     /// Whether the queue may replace one that vanished in a data loss. Consumers of the lost queue
-    /// may still be running. The new queue therefore maps offset 0 to position 1, not to its own
-    /// first position. Its first offset is then above those consumers' offsets.
+    /// may still be running, and hold its offsets. So the new queue maps offset 0 to position 1,
+    /// not to its own first position. That puts its first offset above any offset that those
+    /// consumers hold.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
     /// The workflow state. Set only if the queue's messages are workflow runs.
@@ -402,8 +405,8 @@ pub(crate) struct Job {
     /// When the job's timer in [`super::Table::Deadline`] fires.
     #[prost(uint64, tag = "11")]
     pub due_ms: u64,
-    /// The hash of the parked key that the job has reached. Set once the job has finished the
-    /// individually parked messages.
+    /// The hash of the next parked message key for the job to examine. Set once the job has
+    /// finished the individually parked messages.
     #[prost(uint64, optional, tag = "12")]
     pub lane: Option<u64>,
 }

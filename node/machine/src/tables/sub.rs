@@ -47,8 +47,8 @@ pub(crate) struct Sub {
     /// Whether the subscription has a filter, which is stored in [`super::Table::Filter`].
     #[prost(bool, tag = "13")]
     pub filtered: bool,
-    /// The first position that the subscription has not yet scanned to classify its message as
-    /// ready, delayed or filtered out. 0 means that it has scanned everything.
+    /// The first position that the subscription has not scanned yet; 0 if it has scanned
+    /// everything. Scanning classifies each message as ready, delayed or filtered out.
     #[prost(uint64, tag = "14")]
     pub unseen_from: u64,
     /// The number of messages that are not due yet.
@@ -120,8 +120,8 @@ pub(crate) struct Sub {
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
     /// The id under which the subscription's message statuses are stored; 0 if it keeps none.
-    /// Status rows are swept in the same way as a subscription's rows. These ids count down from
-    /// `u32::MAX`, so they never collide with a subscription id.
+    /// Garbage collection treats this id like a subscription id. Status ids count down from
+    /// `u32::MAX`, so the two kinds never collide.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
     /// Whether the subscription's messages are workflow runs.
@@ -136,9 +136,9 @@ pub(crate) struct Sub {
     /// need not wait. See [`crate::command::SubDefinition::cut`].
     #[prost(uint64, tag = "39")]
     pub cut: u64,
-    /// In partition 0 of a newly partitioned queue: the position reached by the search for
-    /// unfinished messages from before the partitioning. The other partitions no longer wait for
-    /// messages below this position.
+    /// In partition 0 of a newly partitioned queue: how far the search for unfinished messages from
+    /// before the partitioning has got. The other partitions no longer wait for messages below this
+    /// position.
     #[prost(uint64, tag = "40")]
     pub cut_checked: u64,
     /// Whether the subscription delivers nothing here, because partition 0 still has messages from

@@ -61,8 +61,8 @@ pub(crate) struct Transit {
     pub messages: u64,
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
-    /// When this outbox to another partition was created, or delivered batches were last removed
-    /// from it. 0 before version 7.
+    /// When the outbox last made progress: it was created, or delivered batches were removed from
+    /// it. 0 before version 7.
     #[prost(uint64, tag = "9")]
     pub progress_ms: u64,
 }
@@ -97,8 +97,8 @@ pub(crate) struct StoredParcel {
     pub tags: Vec<u64>,
 }
 
-/// Identifies a batch received from another partition, whose messages this partition passes on. See
-/// [`super::Table::Onward`].
+/// Identifies a batch that this partition received from another, and whose messages it passes on to
+/// further partitions. See [`super::Table::Onward`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Via {
     #[prost(uint32, tag = "1")]
@@ -114,8 +114,8 @@ pub(crate) struct Relayed {
     /// All messages with a lower relay number have been received.
     #[prost(uint64, tag = "1")]
     pub next: u64,
-    /// Only before version 7: the relay numbers under which this partition passed on messages that
-    /// it had received. They cover the messages that the source partition may still resend.
+    /// Only before version 7: the relay numbers that this partition gave to received messages when
+    /// it passed them on. The range covers all messages that the source partition may still resend.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
     /// The relay numbers of the batches that the latest out-of-order relay delivered ahead of

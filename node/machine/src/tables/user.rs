@@ -45,8 +45,8 @@ pub(crate) struct Owner {
     /// The namespace's name, as used in grants.
     #[prost(string, tag = "2")]
     pub namespace: String,
-    /// Users who declared the same binding or dead-letter exchange before, the latest first. The
-    /// permissions of any one owner are enough.
+    /// Other users who declared the same binding or dead-letter exchange earlier, the latest first.
+    /// They are owners too, and the permissions of any one owner are enough.
     #[prost(uint64, repeated, tag = "3")]
     pub others: Vec<u64>,
 }
@@ -57,8 +57,9 @@ pub(crate) struct Heir {
     /// The user who performed the deletion; 0 if the user deleted their own account.
     #[prost(uint64, tag = "1")]
     pub user: u64,
-    /// The deleted user's last grants. Bindings and other topology that a revoked grant had stopped
-    /// must stay stopped after the user is deleted, so they are still checked against these grants.
+    /// The deleted user's last grants. The user's exchanges and bindings are still checked against
+    /// them. Otherwise deleting the user would reactivate a binding that a revoked grant had
+    /// stopped.
     #[prost(message, repeated, tag = "2")]
     pub grants: Vec<command::Grant>,
 }

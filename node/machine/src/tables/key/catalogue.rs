@@ -65,8 +65,8 @@ pub(crate) fn all_garbage_namespaces() -> Key {
     Key::table(Table::Garbage).u8(11)
 }
 
-/// The key of the marker that schedules a sweep of the id index rows that point into a deleted
-/// chunk.
+/// The key of the marker for a deleted chunk whose message ids are still indexed. The marker
+/// schedules the deletion of those index rows.
 pub(crate) fn garbage_ids(id: QueueId, first_position: u64) -> Key {
     all_garbage_ids(id).u64(first_position)
 }

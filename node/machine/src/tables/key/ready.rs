@@ -3,9 +3,9 @@
 
 use super::{Key, SubId, Table};
 
-/// The base value for suspected poison messages in the index of ready messages. An index key stores
-/// its base minus the priority. Other messages use the base 255, so the two groups sort in separate
-/// ranges.
+/// Separates suspected poison messages from others in the index of ready messages. The priority
+/// byte of their keys is `SUSPECTS - priority`. For other messages it is `255 - priority`, so the
+/// two groups sort in separate ranges.
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {

@@ -12,8 +12,8 @@ pub(crate) fn transits(namespace: u32) -> Key {
     Key::table(Table::Transit).u32(namespace)
 }
 
-/// The key prefix of a namespace's outboxes to other partitions that hold this kind of item and
-/// have no source queue.
+/// The key prefix of some of a namespace's outboxes to other partitions: the ones that hold items
+/// of the kind `cargo` and belong to no queue.
 pub(crate) fn outboxes_without_queue(namespace: u32, cargo: Cargo) -> Key {
     transits(namespace).u64(0).u8(cargo as u8)
 }
@@ -58,8 +58,8 @@ pub(crate) fn relayed(queue: QueueId, source: u32, cargo: Cargo) -> Key {
         .u8(cargo as u8)
 }
 
-/// The key prefix of the rows that deduplicate messages which a partition relays to partition 0
-/// because it lacks their queue.
+/// The key prefix of partition 0's deduplication rows for relayed messages. They cover the messages
+/// that another partition relays because it lacks their queue.
 pub(crate) fn all_passed(namespace: u32) -> Key {
     Key::table(Table::Passed).u32(namespace)
 }
@@ -75,8 +75,8 @@ pub(crate) fn passed(namespace: u32, source: u32, queue: &str) -> Key {
     passed_floor(namespace, source).u128(XxHash3_128::oneshot(queue.as_bytes()))
 }
 
-/// The key prefix of the index of outgoing batches that pass on the messages of `via`, a batch
-/// received from another partition.
+/// The key prefix of an index of outgoing batches. It lists the batches that pass on the messages
+/// of `via`, which is a batch received from another partition.
 pub(crate) fn passed_on_batches(namespace: u32, via: Via) -> Key {
     Key::table(Table::Onward)
         .u32(namespace)
