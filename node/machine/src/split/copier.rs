@@ -55,8 +55,8 @@ impl Rows {
 }
 
 impl Copier {
-    /// Begins copying the namespaces of a shard split. `sender` must differ from that of any
-    /// earlier copier of this split.
+    /// Begins copying the namespaces of a shard split. `sender` identifies this copier to the
+    /// target shard, and must differ from that of any earlier copier of this split.
     ///
     /// # Errors
     /// A namespace is not in this shard, or the store failed.
@@ -113,8 +113,8 @@ impl Copier {
     fn add_changed(&mut self, store: &impl Read, rows: &mut Rows) -> Result<(), StoreError> {
         while let Some(key) = self.changed.first().cloned() {
             let mut value = store.get(&key)?;
-            // Check again which namespace owns the row. Some keys consist only of a number, and
-            // another namespace may have reused that number since.
+            // Check again which namespace owns the row. Some row keys consist only of a number, and
+            // another namespace may have reused that number since the change was recorded.
             if let Some(found) = &value
                 && !owner_of(store, &key, found.clone())?.goes_with(&self.namespaces)
             {

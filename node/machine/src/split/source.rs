@@ -19,11 +19,11 @@ use crate::tables::{Key, Table, key};
 use crate::tx::Tx;
 use crate::{lookup, read};
 
-/// A split's handover is postponed while the table of pending background work has more rows than
-/// this. The handover has to read that whole table.
+/// The source shard postpones handing over a split's namespaces while `Table::Garbage`, its pending
+/// background work, has more rows than this. The handover has to read that whole table.
 const GARBAGE_ROWS_MAX: u64 = 2048;
-/// The delay before the rows of moved namespaces are deleted, so that requests which were already
-/// admitted still learn of the move.
+/// The delay before the rows of moved namespaces are deleted. Requests that were admitted before
+/// the move need those rows to learn that their namespace has moved.
 const SWEEP_DELAY_MS: u64 = 15_000;
 
 pub(crate) fn end<S: Store>(tx: &mut Tx<'_, S>, command: &EndSplit) -> Done {

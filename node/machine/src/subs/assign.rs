@@ -34,14 +34,15 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
-/// How many consumers are searched for an idle one that can take a suspected poison message.
+/// The maximum number of consumers to examine when looking for an idle one to take a suspected
+/// poison message.
 pub(super) const IDLE_SEARCH_MAX: u64 = 16;
 /// The minimum cost of leasing messages to one more consumer, in rows of the work budget.
 const ROWS_PER_LEASE: u64 = 8;
 
-/// Assigns messages to consumers in the subscriptions that this Raft entry changed, or that earlier
-/// entries had no work budget left for. A minimum budget is guaranteed. Every subscription is
-/// served once before any is served again.
+/// Assigns messages to consumers. Serves the subscriptions that earlier Raft entries had no work
+/// budget left for, then those that this entry changed. Assignment gets a minimum budget even if
+/// the entry has spent its own. Every subscription is served once before any is served again.
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     limits::unthrottle_tenants(tx)?;
     let all = key::all_unassigned();
@@ -50,8 +51,8 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
         none_yet: true,
     };
     let mut done = BTreeSet::new();
-    // Usually no subscription is left over from earlier entries. Remembering that saves a lookup
-    // per subscription below.
+    // Usually no subscription is left over from earlier entries. `some_left` then becomes false,
+    // which saves a lookup per subscription below.
     let mut some_left = true;
     while budget.has_remaining(tx) {
         // Subscriptions that assignment has not reached yet sort before those that it has already
@@ -105,8 +106,8 @@ impl Allowance {
 }
 
 /// Leases a subscription's messages within the budget. If some remain, marks the subscription for
-/// the next Raft entry. `was_left` means that an earlier entry marked it. The subscription may have
-/// been deleted.
+/// the next Raft entry. `was_left` means that an earlier entry set that mark. The subscription may
+/// have been deleted.
 fn assign<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -301,7 +302,7 @@ fn reserved_for_suspects<S: Store>(
 }
 
 /// Gives each consumer in turn more messages of the keys that it already holds leases for, lowest
-/// position first. Returns whether the budget ran out.
+/// position first. Skips the consumer `set_aside`. Returns whether the budget ran out.
 fn assign_to_key_holders<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -439,8 +440,8 @@ fn assign_in_total_order<S: Store>(
     };
     let active = key::last_u64(&key)?;
     let row = tx.consumer(active)?;
-    // A consumer that has not migrated after a seek or purge gets nothing yet, but stays first in
-    // line.
+    // After a seek or purge, a consumer gets nothing until it has migrated to the subscription's
+    // new id. It still stays first in line.
     let mut free = if row.sub_id() == id {
         row.free_credit()
     } else {

@@ -18,8 +18,8 @@ use crate::work::Kind;
 use crate::{lookup, outbox, quotas};
 
 /// Refuses messages of these lengths if they exceed a limit of the namespace, the queue or a
-/// subscription, unless dropping older messages will make room. `shared` is how many of the
-/// messages' bytes are already stored.
+/// subscription, unless dropping older messages will make room. `shared` is the size of a body that
+/// is already stored for several queues, and so needs no further quota.
 pub(crate) fn check_capacity<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -60,9 +60,9 @@ pub(crate) fn check_capacity<S: Store>(
     }
 }
 
-/// Whether this queue alone exceeds the byte quota by more than `JOINS_RESERVE_BYTES`. Nothing else
-/// limits the messages that fan-ins and events relay to this partition, because their quota is
-/// checked in partition 0 when they begin. Only this queue's size counts, so that other queues
+/// Whether this queue alone exceeds the byte quota by more than `JOINS_RESERVE_BYTES`. Messages
+/// that fan-ins and events relay here are otherwise exempt from the quota, because partition 0
+/// checked it when the fan-in or event began. Only this queue's size counts, so that other queues
 /// cannot block its messages.
 fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let namespace = tx.namespace(queue.namespace)?;
@@ -99,8 +99,8 @@ pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[
         && matches!(lengths, [only] if exceeds_limit((*only).into(), limit()))
 }
 
-/// Whether an oversized message is admitted anyway, because the queue is empty or drops its oldest
-/// messages.
+/// Whether a relayed message that alone exceeds the queue's byte limit is admitted anyway. It is if
+/// the queue is empty, or drops its oldest messages when full.
 pub(crate) fn admits_oversized<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -47,8 +47,8 @@ pub(crate) fn release<S: Store>(
     Ok(())
 }
 
-/// Deletes a chunk that a subscription may have finished, if nothing needs it any more. Otherwise
-/// lets log compaction resume its work on the chunk.
+/// Deletes a chunk if nothing needs it any more. Otherwise lets log compaction resume its work on
+/// the chunk. Call when a subscription may have finished the chunk.
 pub(crate) fn delete_or_compact<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -61,8 +61,8 @@ pub(crate) fn delete_or_compact<S: Store>(
     }
 }
 
-/// Deletes an unneeded chunk. If compaction has to index the chunk first, compaction deletes it
-/// instead.
+/// Deletes an unneeded chunk. If log compaction has yet to index the chunk's keys, schedules
+/// compaction instead, which deletes the chunk afterwards.
 pub(crate) fn delete_once_indexed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

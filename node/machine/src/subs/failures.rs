@@ -65,8 +65,8 @@ pub(crate) fn record<S: Store>(
     Ok(())
 }
 
-/// Charges a message's changed failure row to the byte quota. Returns false instead of a refusal if
-/// it does not fit, because settling must work even at the quota.
+/// Charges a message's changed row of failure reasons to the byte quota. If the row does not fit,
+/// returns false instead of a refusal, because settling must work even at the quota.
 pub(crate) fn try_charge_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

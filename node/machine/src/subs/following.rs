@@ -87,8 +87,8 @@ pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(tx.rows.uncharged_store().first(&all, &all.end())?.is_some())
 }
 
-/// Stores the consumer at which migration to a subscription's new id resumes, or deletes the
-/// progress row if all have migrated.
+/// Stores the progress of migrating a subscription's consumers to its new id. `left` is the next
+/// consumer to migrate; `None` deletes the progress row.
 fn save_progress<S: Store>(
     tx: &mut Tx<'_, S>,
     seat: SubId,
@@ -102,8 +102,9 @@ fn save_progress<S: Store>(
     }
 }
 
-/// Migrates the consumers from the id `from` on to the subscription's new id, within the work
-/// budget. `must_progress` guarantees some progress. Returns the consumer at which it stopped.
+/// Migrates a subscription's consumers to its new id within the work budget, starting at the
+/// consumer id `from`. `must_progress` guarantees some progress. Returns the consumer at which it
+/// stopped.
 fn migrate_consumers<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -31,9 +31,9 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses forward rules whose target queue is missing, which is usually a mistake. The queue may
-/// still be deleted later. Also refuses a target with a schema, because forwarded copies are never
-/// validated. Only partition 0 has all queues, so the others skip the check.
+/// Refuses a forward rule if its target queue is missing, which is usually a mistake. This does not
+/// prevent deleting the target later. Also refuses a target with a schema, because forwarded copies
+/// are never validated. Only partition 0 has all queues, so the other partitions skip the check.
 pub(crate) fn check_targets<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -150,9 +150,9 @@ pub(crate) fn schedule_copies<S: Store>(
     Ok(())
 }
 
-/// Whether a message that a consumer asks to park is removed instead. That happens if the queue has
-/// a dead-letter exchange, or if the consumer discards such messages. A policy in the queue's
-/// labels overrides the consumer's setting, which may be out of date.
+/// Whether a message is removed instead of parked when a consumer asks to park it. That happens if
+/// the queue has a dead-letter exchange, or if the consumer is set to discard such messages. A
+/// policy in the queue's labels overrides the consumer's setting, which may be out of date.
 pub(crate) fn removes_parked<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

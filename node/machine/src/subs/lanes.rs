@@ -164,8 +164,9 @@ pub(crate) fn end_backoff<S: Store>(
     advance(tx, id)
 }
 
-/// Records a lease in the ordering state (lane) of the message's key. The message is either the one
-/// offered to any consumer, or the next one for the consumer that already holds the key.
+/// Records a lease in the ordering state (lane) of the message's key. The message must be
+/// deliverable: either to any consumer, or as the next one for the consumer that already holds the
+/// key.
 pub(crate) fn record_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -214,8 +215,8 @@ pub(crate) fn finish<S: Store>(
     advance(tx, id)
 }
 
-/// Makes the next eligible message of a key deliverable. If a different message of the key was
-/// deliverable and no longer should be, that message is queued again.
+/// Makes the next eligible message of a key deliverable. If the key's previously deliverable
+/// message is no longer eligible, it goes back to waiting.
 pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     let offered = lane.offered;
@@ -341,7 +342,8 @@ fn waiting_run(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run
     Ok(runs::at(rows, sub, position)?.filter(|run| run.state == State::Waiting))
 }
 
-/// Updates the index row that names the next message for the consumer that holds this key.
+/// Updates the key's row in the index of next messages. That row names the message that the
+/// consumer holding the key may get next.
 fn update_next_index<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let limit = tx.sub(id.sub)?.settings.per_key_inflight as usize;
     let lane = tx.lane(id)?;

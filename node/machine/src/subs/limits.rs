@@ -1,5 +1,5 @@
-//! Keeps the counts and token buckets of a subscription's rate and concurrency limits, for each
-//! tenant. [`super::throttle`] leases within them.
+//! Keeps each tenant's counters and token bucket for a subscription's rate and concurrency limits.
+//! [`super::throttle`] leases messages within those limits.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -13,8 +13,8 @@ use crate::tx::Tx;
 use crate::work::WHOLE_SUBSCRIPTION;
 
 const NS_PER_MS: u64 = 1_000_000;
-/// The minimum wait before an empty bucket is refilled, so that a high rate needs few ticks. The
-/// wait is shorter if half of the burst refills sooner.
+/// The minimum wait before an empty token bucket is refilled, so that a high rate needs few ticks.
+/// The wait is capped at the time in which half of the burst refills.
 const REFILL_MS: u64 = 10;
 
 /// Which limit a tenant has reached: the rate limit or the concurrency limit.

@@ -11,9 +11,9 @@ use crate::store::{Store, StoreError};
 use crate::tables::{EventKind, LaneId, SubId};
 use crate::tx::Tx;
 
-/// Collects what happened to messages that consumers returned. It lists the messages that were not
-/// requeued. It also records the lowest requeued position in each ordering scope, because the
-/// leases after that position must be revoked.
+/// Collects what happened to the messages that consumers returned. Lists those that were not
+/// requeued. Also records the lowest requeued position for each key, or for the whole subscription
+/// in order `total`, because the leases after that position must be revoked.
 #[derive(Debug, Default)]
 pub(crate) struct Behind {
     /// The lowest requeued position for each key hash. The hash 0 stands for the whole
@@ -154,8 +154,8 @@ pub(crate) fn discard<S: Store>(
     complete(tx, sub, &part, Why::Discarded)
 }
 
-/// Discards one parked message and unparks its key. Returns false unless the message itself is
-/// parked.
+/// Discards one parked message and unparks its key. Returns false if the message is not parked, or
+/// counts as parked only because its key is.
 pub(crate) fn discard_one<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -2,8 +2,8 @@
 //!
 //! A message that a consumer can take at once must not count, but messages are assigned only at the
 //! end of an entry. So a subscription with waiting consumers drops nothing when a message arrives.
-//! If it is still over its limit after the assignment, it is marked, and trimmed at the start of
-//! the next entry.
+//! If the subscription is still over its limit after the assignment, it is marked, and the start of
+//! the next entry drops the excess.
 
 use bytes::Bytes;
 
@@ -20,8 +20,8 @@ use crate::tables::{Key, QueueId, SubId, Table, body_sizes, key};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// The maximum number of consumers whose free credit is added up when checking whether a publish
-/// fits under the limit on ready messages.
+/// The maximum number of consumers to examine when adding up free credit. That sum helps to decide
+/// whether a publish fits under the limit on ready messages.
 const CONSUMERS_COUNTED: usize = 64;
 /// The maximum runs (ranges of messages) that are searched for the oldest ready message of an
 /// ordered subscription.
@@ -265,9 +265,9 @@ pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError
     Ok(())
 }
 
-/// Drops ready messages while the subscription is over its limit: `at_least` regardless of the
-/// budget, then more until the entry has touched `until` rows. Returns how many it dropped, and
-/// whether the subscription is now within its limit.
+/// Drops ready messages while the subscription is over its limit. The first `at_least` messages are
+/// dropped regardless of the work budget, and more until the entry has touched `until` rows.
+/// Returns how many it dropped, and whether the subscription is now within its limit.
 fn drop_over_limit<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -293,8 +293,8 @@ fn drop_over_limit<S: Store>(
     Ok((dropped, true))
 }
 
-/// If the subscription is over its limit on ready messages, returns the range to drop from first,
-/// and the minimum number of messages to drop.
+/// If the subscription is over its limit on ready messages, returns the range of messages to drop
+/// first, and the minimum number of messages to drop.
 fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
     let Some((max_length, max_bytes)) = ready_limits(tx.queue(id.queue)?, OnFull::DropOldest)
     else {

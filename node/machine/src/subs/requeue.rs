@@ -234,8 +234,8 @@ fn remove_from_lanes<S: Store>(
 }
 
 /// Preserves the delivery order after a requeue, by revoking the leases that `consumer` holds on
-/// later messages. A revoked lease counts no attempt, unless `expiring` is set and that lease has
-/// expired too.
+/// later messages. Revoking a lease does not count as a failed attempt, unless `expiring` is set
+/// and that lease has expired too.
 pub(crate) fn revoke_behind<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -17,14 +17,15 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The maximum superseded messages to subtract at once from their chunks' counts of latest-per-key
-/// messages. Each subtraction may touch a different chunk. The limit applies after a large publish
-/// or when the work budget is spent, and ticks handle the rest.
+/// The maximum number of superseded messages to process at once. Each chunk counts its messages
+/// that are the latest of their key, so each superseded message may update a different chunk's
+/// count. The limit applies after a large publish or when the work budget is spent. Ticks handle
+/// the rest.
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 
-/// Whether retention still keeps a chunk, judging by how far its limits have been enforced so far.
-/// Reads nothing for a queue without retention limits.
+/// Whether retention still keeps a chunk. A chunk outside the age, size or count limit counts as
+/// kept until a sweep has passed it. Reads nothing for a queue without retention limits.
 pub(crate) fn retains_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -76,8 +77,8 @@ pub(crate) fn age_limit_time_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogC
 }
 
 /// Updates the latest-per-key index, so that each key in a new chunk points to its newest message.
-/// Returns the positions of the superseded messages in ascending order. If there are too many, the
-/// rest are stored for [`uncount_superseded`] to handle in a later tick.
+/// Returns the positions of the superseded messages in ascending order. If there are too many to
+/// process at once, the rest are stored for [`uncount_superseded`] to handle in a later tick.
 pub(crate) fn index_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -85,7 +86,7 @@ pub(crate) fn index_latest<S: Store>(
 ) -> Result<Vec<u64>, StoreError> {
     let mut superseded = Vec::new();
     let mut latest = 0;
-    // For each older chunk, by first position: the change in how many of its messages are the
+    // Maps each older chunk's first position to the change in its count of messages that are the
     // latest of their key.
     let mut former: BTreeMap<u64, i32> = BTreeMap::new();
     let defers = tx.version >= JOINS && (tx.is_full() || chunk.count() > LARGE_CHUNK);

@@ -246,8 +246,8 @@ impl Run {
     }
 }
 
-/// Checks that a range of messages in a consumer's index of leases is really leased to that
-/// consumer. A wrong index row would make a loop that drains the index run forever.
+/// Checks that `run`, which was found through `consumer`'s index of leases, is really leased to
+/// that consumer. With a wrong index row, a loop that empties the index would never end.
 pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), StoreError> {
     match run.lease(sub) {
         Some((holder, _)) if holder == consumer => Ok(()),
@@ -412,8 +412,8 @@ pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
     Ok(())
 }
 
-/// Deletes a range of leases and its index rows from under the subscription's old id, after a seek
-/// or purge. The leases' timer may already be gone.
+/// Deletes a range of leases and its index rows after a seek or purge. `sub` is the subscription's
+/// old id. The leases' timer may already be gone.
 pub(crate) fn erase_abandoned<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -2,8 +2,8 @@
 //! it as ready, delayed or filtered out.
 //!
 //! Usually nothing needs to be written: the messages stay in the subscription's tail, the range
-//! from its cursor to the end of the queue. When a message needs its own row, the part of the tail
-//! before it gets one too.
+//! from its cursor to the end of the queue. If a message needs a row of its own, for example
+//! because it is delayed, the part of the tail before it is stored as a row too.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -25,8 +25,8 @@ use crate::tx::Tx;
 use crate::versions::{BATCHED, OUTBOXES};
 use crate::work::Kind;
 
-/// The cost, in rows of the work budget, of creating the ordering state for a new message key, not
-/// counting the lookup. The state is written only at the end of the Raft entry, so this cost is
+/// The cost of creating the ordering state for a new message key, in rows of the work budget. The
+/// lookup is not included. The state is written only at the end of the Raft entry, so this cost is
 /// charged in advance.
 const LANE_ROWS: u64 = 3;
 
@@ -208,8 +208,8 @@ fn store_scanned_run<S: Store>(
     }
 }
 
-/// Advances the subscription's cursor to `to`, and stores the never-delivered messages that it
-/// passes as a ready range.
+/// Advances the subscription's cursor to `to`. The never-delivered messages between the old and new
+/// cursor are stored as a ready range.
 pub(crate) fn move_tail_to_run<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

@@ -1,6 +1,7 @@
 //! Releases the leases of ended consumer sessions. The messages become ready again at their
-//! original positions, without counting an attempt. If the consumer died, each message counts a
-//! death, and is exhausted after `max_deaths` in a row.
+//! original positions, without counting an attempt. If the consumer died, each message's count of
+//! consumer deaths increases. After `max_deaths` in a row, the message is treated as out of
+//! attempts.
 //!
 //! The session ends immediately. Its leases are released in position order within the entry's work
 //! budget, and later ticks release the rest. Until then those messages can be neither redelivered
@@ -99,7 +100,7 @@ fn release_leases<S: Store>(
         };
         let part = runs::take(tx, sub, &run, run.first, to)?;
         trace::record(tx, sub, &part, EventKind::Released, "")?;
-        // No other consumer holds later messages of the same ordering scope, so there is nothing to
+        // No other consumer holds messages that are ordered after these, so there are no leases to
         // revoke.
         match died {
             true => requeue::handle_death(tx, sub, part, &mut Behind::default())?,

@@ -5,7 +5,7 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, SubId, Table, key};
 use crate::tx::Tx;
 
-/// Makes the oldest consumer that is not passive the active one. Call when a consumer has left, or
+/// Makes the oldest non-passive consumer the active one. Call after a consumer has left, or has
 /// attached on standby.
 pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     let sub = *tx.sub(id)?;
@@ -17,8 +17,9 @@ pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), Store
         },
     );
     let mut from = all.clone();
-    // Activate the oldest consumer, and put the second-oldest on standby. The second-oldest was
-    // active until now if the oldest has just stopped being passive.
+    // Activate the oldest non-passive consumer, and put the second-oldest on standby. The second
+    // step matters if the oldest has just stopped being passive, because the second-oldest was
+    // active until then.
     for standby in [false, true].into_iter().take(if sub.single_active {
         sub.active() as usize
     } else {

@@ -1,7 +1,7 @@
 //! Keeps the outcome of each message with an id for a while, in subscriptions that ask for it.
 //!
-//! An unfinished message needs no row here: its id gives its position, and the position gives its
-//! run.
+//! An unfinished message needs no status row. The id index gives its position, and the subscription
+//! already stores the state of that position.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -16,8 +16,7 @@ use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// How many messages a retention sweep looks up at a time in the index of the latest message per
-/// key.
+/// The batch size in which a retention sweep looks up messages in the latest-per-key index.
 const LOOKUP_MESSAGES: u64 = 128;
 
 /// Enforces retention after a publish. `superseded` lists the positions of the older messages that
@@ -223,8 +222,8 @@ fn first_unfinished<S: Store>(
     Ok(first)
 }
 
-/// Enforces retention after compaction has split a chunk. The first parts may be outside the
-/// retention limits, even though the whole chunk was not.
+/// Enforces retention after compaction has split the chunk `whole` into smaller ones. The first of
+/// these may be outside the retention limits, even though `whole` was not.
 pub(crate) fn enforce_retention_after_split<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -296,8 +295,8 @@ pub(crate) fn sweep<S: Store>(
         } else if !retain.latest_per_key {
             return Ok(true); // this chunk and all later ones are retained
         } else if !retain.until_done {
-            // Look up only part of the chunk. A whole chunk could use up each tick's budget before
-            // any message is dropped.
+            // Look up only part of the chunk in the latest-per-key index. A whole chunk could use
+            // up each tick's budget before any message is dropped.
             let from = from.max(chunk.first);
             let to = if tx.version >= JOINS {
                 chunk.end().min(from + LOOKUP_MESSAGES)

@@ -3,8 +3,9 @@
 //! Messages are leased one at a time: the next consumer gets the first message in delivery order
 //! whose tenant is within its limits. A ready message of a tenant at its limit is *throttled*: it
 //! stays ready, but moves to the tenant's own index, so that assignment does not examine it again.
-//! A key has one lease at a time, and a suspect message holds up the others until a consumer is
-//! idle.
+//!
+//! Each message key has at most one lease at a time. A suspected poison message holds up all other
+//! messages until a consumer is idle and can take it.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -203,7 +204,8 @@ fn next_consumer<S: Store>(
     Ok(None)
 }
 
-/// Reads each message's tenant: the value of the header by which the subscription's limits apply.
+/// Reads each message's tenant: the value of the header that groups messages for the subscription's
+/// rate and concurrency limits.
 pub(crate) struct Tenants {
     id: SubId,
     /// The header that names a message's tenant; empty if the limits apply to the whole

@@ -33,9 +33,9 @@ pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refus
     Ok(attributes(&decode_checked(encoded, now_ms)?))
 }
 
-/// Validates a message like [`admit`], for a message that is not a workflow step. If it has the
-/// headers that identify a step, also returns a copy without those headers. Keeping them would give
-/// the message that step's idempotency key, and a consumer would drop the real step as a duplicate.
+/// Validates a message that is not a workflow step, like [`admit`]. If the message has the headers
+/// that identify a step, also returns a copy without them. With those headers, the message would
+/// have the step's idempotency key, and a consumer would drop the real step as a duplicate.
 ///
 /// # Errors
 /// As for [`admit`]. Step headers are not an error, because handlers copy them from the steps that

@@ -74,8 +74,8 @@ pub(super) fn check_ranges<'a>(
     at_most(field, messages, SETTLE_MESSAGES_MAX, "messages")
 }
 
-/// Checks the length of each failure reason, and that there are no more reasons than a settle may
-/// have ranges.
+/// Checks the length of each failure reason. Also limits the number of reasons to the maximum
+/// number of ranges in a settle.
 pub(super) fn check_reasons(reasons: &[String]) -> Result<(), Refusal> {
     at_most(
         "reasons",
