@@ -1,6 +1,6 @@
-//! Checks that each backup is readable and up to date. Each shard's state hash in the backup must
-//! equal its replicas' hash at that log index. Restoring the backup must neither lose nor repeat a
-//! relayed message.
+//! Checks that each backup is readable and up to date. For each shard, the backup's state hash must
+//! equal the replicas' hash at the log index where the backup was taken. Restoring the backup must
+//! neither lose nor repeat a relayed message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -18,23 +18,25 @@ pub(super) const ENTRY_ROWS_MAX: u64 = 32_768;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
-/// The proposer's limit for queued commands and uncommitted entries, excluding one oversized item.
+/// The most bytes that the proposer may hold in queued commands and uncommitted entries. One
+/// oversized item may come on top.
 const PROPOSER: u64 = 16 * MIB;
-/// A node's limit for all consumers' outboxes together, excluding one oversized frame.
+/// The most bytes that a node may buffer for all its consumers together. One oversized frame may
+/// come on top.
 const OUTBOX: u64 = 16 * MIB;
-/// A client process's limit, excluding one oversized message.
+/// The most bytes that a client process may buffer. One oversized message may come on top.
 const CLIENT: u64 = 64 * MIB;
 /// The memory limit for state rows that are not flushed yet. It allows two 32 MiB write buffers,
 /// plus the overshoot of the Raft entry that fills a buffer.
 const OVERLAYS: u64 = 160 * MIB;
-/// The memory limit for unwritten log records. It allows the log's own limit, plus the records
-/// already in flight when that limit is reached.
+/// The memory limit for log records that are not yet written. It is the log's own limit, plus room
+/// for the records that are already in flight when the log reaches its limit.
 const LOG: u64 = 320 * MIB;
 
 /// The memory limits of a simulation run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
-    /// A node's admission budget, in bytes.
+    /// A node's admission budget: its memory limit for unanswered requests, in bytes.
     pub(crate) admitted: u64,
 }
 

@@ -16,8 +16,8 @@ use crate::world::{NodeHost, World};
 type Outcome = Result<(), String>;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// How long to wait before checking that a deleted replica had left its Raft group. By then, the
-/// checker has certainly seen the membership change.
+/// When a node deletes a replica, the checker waits this long before it checks that the replica had
+/// left its Raft group. By then, the checker has certainly seen the membership change.
 const DELETION_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// A Raft group: its shard and its cluster id.
@@ -47,8 +47,8 @@ struct GroupState {
     /// The index and the voter count of the newest committed membership.
     voters: (u64, usize),
     applied: u64,
-    /// Observations of the shard's copy of the catalogue, by log index: the copy's revision, and
-    /// the number of sync commands applied.
+    /// The shard's copy of the catalogue, as observed at each log index: the copy's revision, and
+    /// how many commands to update the copy had been applied.
     copies: BTreeMap<u64, (u64, u64)>,
 }
 
@@ -88,8 +88,8 @@ impl Invariants {
             .deleted
             .extract_if(.., |(at, ..)| now >= *at + DELETION_CHECK_DELAY)
         {
-            // A shard that fails to form is abandoned with its members still listed. Deleting their
-            // replicas is safe, because the shard never had data.
+            // A shard that fails to form is abandoned, but its membership still lists its replicas.
+            // Deleting those replicas is safe, because the shard never had data.
             let mut entries = self
                 .catalogues
                 .values()
@@ -133,9 +133,10 @@ impl Invariants {
             .entry((id, node.start_count()))
             .or_insert_with(|| NodeProcess {
                 replicas: BTreeSet::new(),
-                // Allow for a few entries committed since the node started. Skip the very first
-                // check, because the node may have started long before it. The commit index at the
-                // node's start is then unknown.
+                // The targets are the indexes that each Raft group has applied so far, minus a few
+                // entries that may have been committed since the node started. Set no targets in
+                // the very first check. The node may have started long before that check, so the
+                // commit index at its start is unknown.
                 catch_up_to: replicas
                     .iter()
                     .filter(|_| !is_first)

@@ -22,14 +22,15 @@ const REFUSE_MAX: Duration = Duration::from_secs(3);
 const PURGE_MAX: Duration = Duration::from_secs(6);
 /// A follower that lags by fewer entries than this could take over as leader.
 const LAG_ENTRIES_MAX: u64 = 100;
-/// How large a log may stay although it could be purged, as a multiple of the log's size limit.
+/// The largest size that a log may keep while it could be purged, as a multiple of the configured
+/// log size limit.
 const BOUNDS_MAX: u64 = 3;
 /// Replaces `BOUNDS_MAX` while a snapshot is being sent. The leader must then also keep the log
 /// entries that the follower needs after the snapshot.
 const BOUNDS_MAX_BEHIND_SNAPSHOT: u64 = 4;
 
-/// Times a condition that must not persist. Holds the leader under which the condition began, and
-/// the start time.
+/// Measures how long an unwanted condition, such as a full disk, has lasted. Stores who led when
+/// the condition began, and the start time.
 #[derive(Debug, Default)]
 struct ConditionTimer(Option<(Lead, Duration)>);
 

@@ -129,6 +129,7 @@ impl HistoryBuilder {
         );
     }
 
+    /// Records a confirmed publish.
     pub(super) fn published(&mut self, actor: u32, body: u64, position: u64) {
         let id = self.send(actor, body);
         self.receipt(actor, id, position);
@@ -212,6 +213,7 @@ impl HistoryBuilder {
         );
     }
 
+    /// Records a completed redrive of the queue's parked messages.
     pub(super) fn redriven(&mut self) {
         self.record_completed_call(
             9,
@@ -233,6 +235,7 @@ impl HistoryBuilder {
         );
     }
 
+    /// Records a statistics response that shows the queue empty.
     pub(super) fn empty(&mut self, last_position: u64) {
         self.stat(QueueStat {
             last_position,

@@ -1,5 +1,5 @@
 //! Determines which Raft group a replica belongs to. A data shard can have several groups over
-//! time. If the shard's first node loses its disk right away, a new group is created.
+//! time: if the node that creates a group loses its disk right afterwards, a new group is created.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -116,8 +116,8 @@ impl QueueHistory<'_> {
         !self.deletes.is_empty()
     }
 
-    /// The history index of the first statistics response that shows the queue empty, after the
-    /// last confirmed publish to the queue.
+    /// The history index at which the queue was known to be drained. That is the first statistics
+    /// response, after the last confirmed publish, that shows the queue empty.
     pub(super) fn drained_at_event(&self) -> Option<usize> {
         let last = self
             .sends
@@ -140,8 +140,9 @@ pub(super) struct HistoryIndex<'a> {
     pub(super) deliveries: Vec<Delivery<'a>>,
     /// The queue names that any client tried to delete.
     pub(super) deleted: BTreeSet<&'a str>,
-    /// The queue and position of each message that was still parked when a data loss ended the
-    /// history. The run's final peek could not show these messages.
+    /// The queue and position of each message that was parked when a data loss cut the history
+    /// short. Normally a peek at the end of the run reveals parked messages, but it could not show
+    /// these.
     pub(super) parked_at_end: Vec<(String, u64)>,
 }
 
@@ -278,12 +279,12 @@ impl<'a> HistoryIndex<'a> {
 
     /// The transactions, in the order of their invocations.
     pub(super) fn transactions(&self) -> impl Iterator<Item = Transaction<'a>> + '_ {
-        self.ops.values().filter_map(transaction)
+        self.ops.values().filter_map(transaction_of)
     }
 
     /// Adds a transaction's acks and publishes to the queues that they affect.
     fn add_transaction(&self, op: &Op<'a>, queues: &mut BTreeMap<&'a str, QueueHistory<'a>>) {
-        let Some(transaction) = transaction(op) else {
+        let Some(transaction) = transaction_of(op) else {
             return;
         };
         let Transaction {
@@ -339,8 +340,9 @@ impl<'a> HistoryIndex<'a> {
 }
 
 impl QueueHistory<'_> {
-    /// Marks the outcome of rejected operations as unknown, for a queue that may have been deleted.
-    /// An earlier attempt of the same operation may have succeeded before the deletion.
+    /// Marks the outcome of each rejected publish or settle as unknown. Call it for a queue that
+    /// may have been deleted: an earlier attempt of the same call may have succeeded before the
+    /// deletion.
     fn mark_refusals_unknown(&mut self, past: &HistoryIndex<'_>) {
         let is_refused = |op: &OpId| {
             let op = past.ops.get(op);
@@ -372,7 +374,7 @@ fn queue_entry<'q, 'a>(
     queue
 }
 
-fn transaction<'a>(op: &Op<'a>) -> Option<Transaction<'a>> {
+fn transaction_of<'a>(op: &Op<'a>) -> Option<Transaction<'a>> {
     let Call::Transact { acks, sends, .. } = op.call else {
         return None;
     };

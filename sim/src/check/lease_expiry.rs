@@ -43,8 +43,9 @@ pub(super) fn check(
         else {
             continue; // the linearizability check reports this
         };
-        // Skip the delivery if the leader has changed since the lease was granted. The new leader's
-        // clock may be ahead of the time that the previous leader reported to this client.
+        // Skip the delivery if the leader has changed since the lease was granted. The client
+        // judges expiry by the previous leader's time, and the new leader's clock may be ahead of
+        // that.
         let term = log
             .last_at(delivery.at)
             .and_then(|index| log.get(index))

@@ -132,8 +132,8 @@ impl LogEffects {
         }
     }
 
-    /// Whether a command may concern this namespace. A command that names only a session always
-    /// may, because only the command that opens a session names its namespace.
+    /// Whether a command may concern this namespace. Always true for a command that names only a
+    /// session, because only the command that opened the session names the session's namespace.
     fn concerns(&self, op: &Op) -> bool {
         let namespace = match op {
             Op::OpenProducer(command) => Some(command.namespace.as_str()),
@@ -461,8 +461,7 @@ impl LogEffects {
         }
     }
 
-    /// Whether the predicate `is` held for the list of queues after any log entry from index `from`
-    /// to `to`.
+    /// Whether the list of queues satisfied the predicate `is` at any log index in `from..=to`.
     pub(super) fn any_listing_between(
         &self,
         from: u64,

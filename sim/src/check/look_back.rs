@@ -17,8 +17,8 @@ impl Checker {
     pub(super) fn check_history(&mut self) {
         let history = Rc::clone(&self.history);
         let mut sites = history.by_site();
-        // Drop the events from an accepted data loss onwards. Such a loss voids the guarantees of
-        // earlier responses.
+        // If an operator has accepted a data loss, check only the events before the loss. What
+        // earlier responses guaranteed no longer holds after it.
         for (site, events) in &mut sites {
             let lost_at = self
                 .groups
@@ -27,9 +27,9 @@ impl Checker {
                 .find_map(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
-        // The linearizability check orders operations by one shard's log, so it covers a namespace
-        // only until the namespace first moves. The other checks follow the namespace to its new
-        // shard.
+        // The linearizability check orders operations by one shard's log. It therefore covers a
+        // namespace only until a split first moves the namespace to another shard. The other checks
+        // also cover the time after the move.
         let mut unmoved = sites.clone();
         for (site, events) in &mut unmoved {
             if let Some((_, left_at)) = self.moved.get(&**site) {

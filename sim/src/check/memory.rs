@@ -10,8 +10,8 @@ const SMALL_BYTES: u64 = 32 << 10;
 
 /// Checks every replica. `proposed_most` is the peak number of bytes proposed and not yet answered.
 pub(super) fn tick(world: &World, replicas: &[Hosted], proposed_most: u64, report: &mut Report) {
-    // Some data has passed the backpressure check but not yet reached the log. On a leader, this
-    // data is the proposer's in-flight entries. On a follower, it is the unanswered append
+    // Allow for data that has passed the backpressure check but has not yet reached the log. On a
+    // leader, that is the proposer's in-flight entries. On a follower, it is the unanswered append
     // requests, plus one request whose entry overshoots the limit.
     let under_way = LOG_QUEUE_BYTES / 4 + LOG_QUEUE_BYTES / 8 + 2 * proposed_most + SMALL_BYTES;
     for Hosted { host, shard, .. } in replicas {

@@ -10,7 +10,8 @@
 //! their final states (`convergence`), or scan the log for invalid commands and duplicate messages
 //! (`validate`, `scheduled`, `queue_copy`).
 //!
-//! All of these run for each shard. `relays` and `catalogue` check what goes between shards.
+//! All of these run for each shard. `relays` checks the messages that pass between shards, and
+//! `catalogue` checks the cluster metadata that the shards share.
 
 mod backups;
 mod blackbox;
@@ -224,9 +225,9 @@ impl Checker {
                 }
                 released.push((id, one));
             }
-            // Hand the namespaces that a split released to its target shard. It is not too late for
-            // that: the target is replayed after the source, and never becomes active in the tick
-            // of the release.
+            // If this shard is the target of a split, give it the namespaces that the source shard
+            // has released. The target cannot have used them yet: it is replayed after the source,
+            // and it never becomes active in the same tick as the release.
             for (source, one) in released.extract_if(.., |(_, it)| it.split.target == shard) {
                 transfers.extend(one.split.names().map(|name| (name.to_owned(), source, id)));
                 group.replay.check_split_import(one, at, &mut self.report);

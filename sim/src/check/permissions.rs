@@ -40,7 +40,7 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
         for command in commands {
             let Some(op) = command.op else { continue };
             match users.requester(command.caller) {
-                Requester::Rejected => continue, // it is refused
+                Requester::Rejected => continue, // the state machine refuses the command
                 Requester::Unrestricted => {}
                 Requester::Known(name, user) => {
                     judged += 1;

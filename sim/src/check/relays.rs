@@ -1,6 +1,8 @@
-//! Checks invariants that span shards: a partition accepts each message relayed to it once and
-//! unchanged, the source partition keeps the message until then, and all partitions of a queue have
-//! the same definition.
+//! Checks invariants that span shards:
+//!
+//! - a partition accepts each message relayed to it once and unchanged;
+//! - the source partition keeps the message until the target has accepted it;
+//! - all partitions of a queue have the same definition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,7 +88,8 @@ impl Relays {
         at: Duration,
         report: &mut Report,
     ) {
-        // Shards are replayed one after another, so sort each message's send before its receipt.
+        // Shards are replayed one after another, so a message's arrival may be listed before its
+        // send. Restore the real order: sent, received, deleted at the source.
         movements.sort_by_key(|(_, movement)| match movement {
             Movement::Sent { .. } => 0,
             Movement::Taken { .. } => 1,
@@ -164,7 +167,8 @@ impl Relays {
         Ok(())
     }
 
-    /// Describes a message that a backup of the shards at these indexes would lose or repeat.
+    /// Describes a relayed message that restoring a backup would lose or repeat, if there is one.
+    /// `cut` gives the last log index that the backup includes for each shard.
     pub(super) fn find_inconsistency_at(&self, cut: &BTreeMap<u32, u64>) -> Option<String> {
         let is_in = |place: &Place| {
             cut.get(&place.shard)
@@ -183,8 +187,8 @@ impl Relays {
     }
 }
 
-/// Checks that every partition has the same queue definitions as partition 0. The check waits until
-/// no definition is being relayed. Returns how many definitions were compared.
+/// Checks that every partition has the same queue definitions as partition 0. Skips a namespace
+/// while one of its definitions is being relayed. Returns how many definitions were compared.
 pub(super) fn check_definitions_match(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
     let model_of = |namespace: &str| {
         let holds = |model: &&&Naive| match stored(namespace) {

@@ -38,7 +38,8 @@ pub(super) struct Replay {
     pub(super) naive: Naive,
     /// The effects of the replayed entries, by namespace or partition.
     pub(super) facts: BTreeMap<String, LogEffects>,
-    /// By log index: the hints that the reference model needs to replay that entry a second time.
+    /// By log index: the facts about that entry that the reference model cannot compute, and takes
+    /// from the real state machine. They are kept for a second replay.
     pub(super) hints: BTreeMap<u64, Hints>,
     /// Messages relayed between partitions since this list was last drained, each with its log
     /// index.
@@ -259,7 +260,8 @@ impl Replay {
 }
 
 /// The most rows that applying a log entry may touch. This is the sum of the entry's work budget,
-/// the cost of its commands, and one piece of work begun before the budget ran out.
+/// the cost of its commands, and one last piece of work that may start just before the budget runs
+/// out.
 fn rows_max() -> u64 {
     quorate_simpoint::entry_rows(ENTRY_ROWS) + ENTRY_WEIGHT + ENTRY_ROWS
 }

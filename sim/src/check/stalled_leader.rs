@@ -19,7 +19,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 struct PendingWrite {
     durable: Option<LogId>,
     since: Duration,
-    /// The highest durable entry on any other node when the timeout expired.
+    /// The highest entry that any other node had made durable when `WAIT_TIMEOUT` expired. The
+    /// outer `None` means that it has not expired yet.
     others: Option<Option<LogId>>,
 }
 

@@ -29,7 +29,8 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) {
         let commands =
             versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
         let packed_max = Limits::default().entry_bytes;
-        // Measure the commands one by one, as the proposer does before it groups their messages.
+        // Add up the sizes of the individual commands. The proposer applies the limit to that sum,
+        // before it groups the commands' messages.
         let packed: usize = commands.iter().map(prost::Message::encoded_len).sum();
         if commands.len() > 1 && packed > packed_max {
             let what = format!(

@@ -92,7 +92,7 @@ mod tests {
         story.delivered(5, 1, 2, 2, 7);
         story.settled(5, 1, 2, How::Release(None), Answer::Done);
         story.delivered(5, 1, 3, 2, 7);
-        story.delivered(6, 1, 5, 4, 7); // token 4 was for this message too, unobserved
+        story.delivered(6, 1, 5, 4, 7); // token 4, which no client saw, also leased this message
         assert_eq!(story.run_check(check), Vec::<String>::new());
     }
 

@@ -26,7 +26,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         return;
     }
     let mut open = positions_by_key(queue);
-    // The positions delivered to each consumer, with their tokens.
+    // For each consumer: the positions delivered to it, with their lease tokens.
     let mut handed: BTreeMap<Who, BTreeMap<u64, u64>> = BTreeMap::new();
     for (_, seen) in ordering_events(queue) {
         match seen {

@@ -46,8 +46,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     check_tokens_increase(queue, report);
 }
 
-/// When a lease is known to have been valid, as history indexes: from its first sighting to the
-/// last proof that it was still held.
+/// The period in which a lease is known to have been valid, as history indexes. It begins when a
+/// client first saw the lease, and ends at the last proof that the lease was still held.
 struct Span {
     from: usize,
     until: Option<(usize, OpId)>,

@@ -3,16 +3,17 @@
 //! a redrive resets its attempts.
 //!
 //! In the checked queues, a message is parked only after too many consumers crash while holding it.
-//! If a client saw it parked, it counts as parked from its last delivery before the redrive until
-//! its next delivery.
+//! The exact moment is unknown. So a message that a client saw parked counts as parked from its
+//! last delivery before the redrive until its first delivery after the redrive.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::check::history_index::QueueHistory;
 
-/// For each position, the token ranges during which it was parked: from its last lease before being
-/// parked to its first lease after the redrive.
+/// For each message position: the periods in which the message was parked, as ranges of lease
+/// tokens. A range runs from the last lease before the parking to the first lease after the
+/// redrive.
 pub(super) struct Parked(BTreeMap<u64, Vec<Range<u64>>>);
 
 impl Parked {

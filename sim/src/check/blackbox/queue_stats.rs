@@ -59,8 +59,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     }
 }
 
-/// Checks one queue statistics response: its last position must be within `stored`, and its length
-/// within `length`.
+/// Checks one response with queue statistics. The reported last position must be in the range
+/// `stored`, and the reported length in the range `length`.
 pub(super) fn check_stat(
     op: &Op<'_>,
     stat: &QueueStat,

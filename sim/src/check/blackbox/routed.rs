@@ -1,8 +1,8 @@
 //! Checks message positions (offsets) and queue statistics for queues that are fed by exchanges.
 //!
-//! Each confirmed publish must get a unique position, higher than any confirmed before it began.
-//! Statistics must agree with those publishes, with a margin for dead letters. Dead letters add
-//! messages without any confirmation to a client.
+//! Each confirmed publish must get a unique position, higher than every position that was confirmed
+//! before the publish began. Statistics must agree with those publishes, but the check allows a
+//! margin. Dead letters also add messages to a queue, and no client gets a confirmation for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,15 +60,17 @@ pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
     }
 }
 
-/// The most messages that a call can add to `queue`, directly or as dead letters.
+/// The most messages that a call can add to `queue`, directly or as dead letters. `queues` is the
+/// number of queues that exchanges feed.
 fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
     // A dead letter visits each queue at most once, unless a consumer rejects it. So the number of
     // paths between two queues bounds the number of copies.
     let paths = (0..queues - 1).fold(0, |longer, others| 1 + others * longer);
     let through_any = 1 + (queues - 1) * paths;
     match (op.call, op.returned.map(|(_, _, answer)| answer)) {
-        // Trust the response's list of routed copies only under the default work budget per Raft
-        // entry. Under a lower budget, later entries store further copies that the response omits.
+        // The response lists the copies that the publish stored. Trust that list only if each Raft
+        // entry has the default work budget. With a lower budget, later entries store further
+        // copies, which the list omits.
         (_, Some(Answer::Routed(copies)))
             if quorate_simpoint::entry_rows(ENTRY_ROWS) == ENTRY_ROWS =>
         {

@@ -55,7 +55,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
 }
 
 /// Checks that no settle (ack, retry, release or extend) succeeded with a stale lease token. A
-/// token is stale if, when the call began, its lease was already known to be superseded or ended.
+/// token is stale if the history shows that its lease was superseded or had ended before the call
+/// began.
 fn check_stale_settles(
     queue: &QueueHistory<'_>,
     happened: &[&Settle],

@@ -117,9 +117,9 @@ fn evidence_not_acknowledged(
     None
 }
 
-/// Looks for a message that the transaction should have published, but that was never delivered.
-/// This counts as evidence only if the message's queue was seen empty after another message of the
-/// transaction had arrived.
+/// Describes a message that the transaction should have published, but that was never delivered.
+/// The message counts as missing only if a client saw its queue empty after receiving another
+/// message of the same transaction.
 fn evidence_not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     let (first, _) = first_delivered(transaction, known)?;
     for sent in transaction.sends {

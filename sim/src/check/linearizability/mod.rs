@@ -56,7 +56,8 @@ pub(super) struct Witness<'a, 'r> {
     /// For each operation, a lower bound on its log index: the highest index matched to any
     /// operation that completed before this one began.
     floors: BTreeMap<crate::history::OpId, u64>,
-    /// Reads whose contents are compared later with the reference model, each at its log index.
+    /// The reads whose contents are compared with the reference model later, each with the log
+    /// index at which it was served.
     asked: Vec<ServedRead<'a>>,
     consumers: BTreeMap<u64, Who>,
     checked: Checked,
@@ -80,7 +81,7 @@ pub(super) fn check<'a>(
         consumers: BTreeMap::new(),
         checked: Checked::default(),
     };
-    witness.process_events();
+    witness.check_events();
     witness.check_log_against_history();
     (witness.asked, witness.checked)
 }
@@ -97,7 +98,7 @@ pub(super) fn compare_reads(
 
 impl<'a> Witness<'a, '_> {
     /// Checks the history's calls and deliveries against the log, in recorded order.
-    fn process_events(&mut self) {
+    fn check_events(&mut self) {
         let past = self.past;
         let mut floor = 0;
         let mut deliveries = past.deliveries.iter();

@@ -25,8 +25,8 @@ use crate::history::{Answer, Call, OpId};
 use crate::world::NEXT;
 
 const CHECK: &str = "read";
-/// How far a reported age may run ahead of the last entry's timestamp, according to
-/// docs/semantics.md.
+/// Message ages keep growing between log entries. A reported age may exceed the age at the last
+/// entry by this much, according to docs/semantics.md.
 const AGE_MS_MAX: u64 = 20_000;
 
 /// The number of messages that a peek returns if its count is zero.

@@ -108,8 +108,9 @@ impl<'a> Witness<'a, '_> {
                 session,
                 |outcome| matches!(outcome, Ok(Reply::ProducerOpened(opened)) if opened.last_seq == *last_seq),
             ),
-            // A session also counts as closed if it has expired or been fenced, or if it cannot be
-            // resumed. A client whose close response was lost finds out by trying to resume.
+            // A close also succeeds if the session has already expired or been fenced. So does a
+            // failed attempt to resume the session: a client that lost the response to its close
+            // tries to resume, to learn whether the session is gone.
             (Call::CloseProducer { session }, Answer::Done) => {
                 let mut candidates = candidates_for(&facts.closes, session, |outcome| {
                     matches!(
@@ -415,9 +416,9 @@ struct WireSettle {
     delay_ms: Option<u64>,
 }
 
-/// The outcome and delay that the client sends. On the wire, zero means the subscription's default.
-/// Extensions are an exception: the client always sends an explicit duration, so that it knows when
-/// the lease ends.
+/// Converts a settle to the outcome and delay that the client sends. On the wire, a zero delay
+/// means the subscription's default. For an extension, the client always sends an explicit
+/// duration, so that it knows when the lease ends.
 fn to_wire(how: How) -> WireSettle {
     let delay = |given: Option<u64>| given.map_or(0, |ms| ms.max(1));
     let (outcome, delay_ms) = match how {
