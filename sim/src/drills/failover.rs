@@ -81,7 +81,8 @@ fn check_producer_leaves_silent_leader(stage: &mut Stage) -> Outcome {
     Ok(())
 }
 
-/// Removes the leader. Returns the time until the next leader, and until the next receipt.
+/// Takes the leader down by calling `remove`. Returns how long it then took to elect another
+/// leader, and how long to get a publish confirmed.
 fn measure_failover(
     stage: &mut Stage,
     remove: impl Fn(&mut Stage, usize),

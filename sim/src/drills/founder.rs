@@ -5,7 +5,8 @@ use super::harness::{NODES, Outcome, Stage, ms};
 use super::restore::back_up;
 use crate::disk::Loss;
 
-/// The hook that delays a node's startup while it already answers its peers.
+/// The `buggify` hook that delays a node's startup at a point where the node already answers its
+/// peers.
 pub(super) const SLOW_START: &str = "node/node/asked_while_starting";
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {

@@ -115,7 +115,8 @@ impl Stage {
             disk: DiskSpeed {
                 latency: (ms(1), ms(3)),
             },
-            // Disable automatic rejoining, which would hide the damage that a node finds.
+            // Disable automatic rejoining. A node that finds damage would otherwise set its data
+            // aside and rejoin, which would hide the damage.
             rejoin: false,
             nodes_move: true,
             program: Versions::OWN,
@@ -340,8 +341,8 @@ impl Stage {
         Vec::from_iter((0..nodes.len()).filter(|node| nodes[*node].shard().is_some()))
     }
 
-    /// Whether all members are running, and agree that the membership consists of exactly these
-    /// nodes as voters.
+    /// Whether all members of shard 0 are running, and each has a committed membership that lists
+    /// exactly these nodes, all as voters.
     pub fn are_all_voters_up(&self) -> bool {
         let shards: Vec<_> = self
             .world
@@ -382,7 +383,8 @@ impl Stage {
         })
     }
 
-    /// Scrubs each node, makes it the leader, and checks the orders that it serves.
+    /// Scrubs each node in turn, makes it the leader, and checks the order workload's data through
+    /// it.
     pub fn audit(&mut self) -> Outcome {
         self.heal()?;
         self.books.is_closed.set(true);

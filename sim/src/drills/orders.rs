@@ -19,7 +19,8 @@ const ARCHIVED: u64 = 100;
 /// The pause between orders and between retries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Tracks what the cluster has acknowledged. Only a drill that loses data may roll it back.
+/// Tracks how many orders the cluster has confirmed as published and as settled. Only a drill that
+/// loses data may lower these counts.
 #[derive(Default)]
 pub(super) struct OrderLedger {
     pub published: Cell<u64>,
@@ -128,6 +129,7 @@ impl OrderLedger {
         Ok(())
     }
 
+    /// Consumes orders. Each is acknowledged and counted in one transaction.
     async fn settle(&self, client: &Client) -> Result<(), Error> {
         let consumer = client
             .raw_queue("orders")

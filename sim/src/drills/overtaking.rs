@@ -1,5 +1,6 @@
-//! Tests that relayed workflow signals overtake a workflow start that is blocked by the byte quota.
-//! The signals must arrive once and in order, although responses are lost and leaders crash.
+//! Tests that relayed workflow signals overtake a relayed workflow start that the byte quota
+//! blocks. The signals must arrive once and in order, although responses are lost and leaders
+//! crash.
 
 use std::time::Duration;
 

@@ -16,8 +16,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let leader = stage.leader()?;
     stage.fail_power_within(leader, 15);
     let backup = back_up(stage)?;
-    // Restore the same backup twice. The second time, the backup is older than the restored cluster
-    // that it replaces.
+    // Restore the same backup twice. The second restore replaces a cluster that was itself restored
+    // from this backup, and has written more since.
     for _ in 0..2 {
         stage.work(10)?;
         restore_from(stage, &backup)?;

@@ -128,8 +128,8 @@ async fn register_racing_schemas(client: Client, racer: u64, confirmed: Confirme
     let schemas = client.schemas();
     for nth in 0..40 {
         let schema = schema(racer, nth);
-        // Abandon a registration early, so that its write is still in flight when the next attempt
-        // reads.
+        // Abandon a registration early. Its write is then still in flight when the next attempt
+        // reads the registry.
         let _ = tokio::time::timeout(ms(1 + nth), schemas.register(SUBJECT, &schema)).await;
         let version = loop {
             match schemas.register(SUBJECT, &schema).await {

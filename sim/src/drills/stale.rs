@@ -33,8 +33,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     });
     stage.until("a consumer attaches", |_| is_attached.get())?;
     stage.wait(ms(200))?;
-    // The message is now in the consumer's buffer. Hold the network, so that the leader cannot tell
-    // the consumer that the lease has expired.
+    // The message is now in the consumer's buffer. Hold back all network traffic to the consumer,
+    // so that the leader cannot tell it that the lease has expired.
     let host = NODES.len() + OPERATOR;
     NODES.for_each(|node| stage.world.net.hold(&mut stage.world.sim, node, host));
     stage.until("the lease expires", |_| found.get().is_some())?;

@@ -18,8 +18,8 @@ use crate::interpose::heap_bytes;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const MONTH_DAYS: u64 = 30;
 const ORDERS_A_DAY: u64 = 12;
-/// The number of days for both a reminder's delay and a note's TTL. Reminders and notes are this
-/// drill's delayed and expiring messages.
+/// How many days a reminder is delayed, and a note lives. Reminders are this drill's delayed
+/// messages, and notes are its expiring messages.
 const KEPT_DAYS: u64 = 20;
 
 pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {

@@ -63,8 +63,8 @@ pub(super) fn run(stage: &mut Stage, protocol: Protocol) -> Outcome {
         stage.heal()?;
         advance(stage, 30)?;
         if loss == Loss::Unsynced {
-            // Crash the leader first, so that the gateway is killed while it holds publishes that
-            // no leader has received.
+            // Crash the leader first. The gateway is then killed while it still holds publishes
+            // that no leader has received.
             let leader = stage.leader()?;
             stage.world.crash(leader, loss);
             progress.goal.update(|goal| goal + 10);

@@ -1,8 +1,8 @@
 //! Tests that dead letters are not lost when they are routed by key and cannot be delivered yet.
 //!
 //! Odd-numbered messages match no binding until the end. Even-numbered messages match two bindings.
-//! One of those stops routing while its creator lacks permission. All messages must arrive
-//! eventually.
+//! One of the two stops routing whenever the user who created it lacks permission. All messages
+//! must arrive eventually.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::drills::harness::{OPERATOR, Outcome, Stage, ms};
 use crate::world::{Seeded, token_of};
 
 const SOURCE: &str = "by-key";
-/// Routing keys, and the queues for them.
+/// `EVEN` and `ODD` each name a routing key and the queue that receives messages with that key.
 const EVEN: &str = "even";
 const ODD: &str = "odd";
 /// The name of a user, and of the queue that this user binds.
@@ -84,7 +84,7 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
     })
 }
 
-pub(super) fn set_granted(stage: &mut Stage, is_granted: bool) -> Outcome {
+pub(super) fn set_watcher_granted(stage: &mut Stage, is_granted: bool) -> Outcome {
     stage.operator_call("change the watcher's grant", move |root| async move {
         let users = root.users();
         users.grant(WATCHER, grant()).await?;
@@ -103,7 +103,7 @@ pub(super) fn repair_bindings_and_check(stage: &mut Stage, confirmed: &BTreeSet<
         .iter()
         .partition(|number| number.is_multiple_of(2));
     check(stage, EVEN, &even)?;
-    set_granted(stage, true)?;
+    set_watcher_granted(stage, true)?;
     stage.operator_call("bind the odd key", async |root| {
         root.topology()
             .bind(Binding::new("amq.topic", ODD, ODD))

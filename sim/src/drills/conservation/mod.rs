@@ -29,8 +29,8 @@ use crate::world::{GUEST, ROOT, Seeded, token_of};
 /// A queue whose forward rule sends its dead letters to [`FORWARDED`].
 const WITH_RULE: &str = "with-rule";
 const FORWARDED: &str = "forwarded";
-/// A queue with the dead-letter exchange [`GATE`], which routes to [`FAN_OUT`] only while it is
-/// bound.
+/// A queue with the dead-letter exchange [`GATE`]. That exchange routes to [`FAN_OUT`] only while
+/// [`gate_binding`] is in place.
 const WITH_EXCHANGE: &str = "with-exchange";
 const GATE: &str = "gate";
 const FAN_OUT: [&str; 2] = ["fan-a", "fan-b"];
@@ -72,7 +72,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             }
             2 | 3 => {
                 let is_bound = stage.rng.percent(60);
-                set_bound(stage, is_bound)?;
+                set_gate_bound(stage, is_bound)?;
             }
             4 => {
                 let leader = stage.leader()?;
@@ -86,22 +86,23 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             }
             6 => {
                 let is_granted = stage.rng.percent(50);
-                by_key::set_granted(stage, is_granted)?;
+                by_key::set_watcher_granted(stage, is_granted)?;
             }
             _ => stage.wait(ms(300))?,
         }
     }
-    by_key::set_granted(stage, false)?;
-    publish(stage, &next)?; // pushes the last confirmed message out of its source
+    by_key::set_watcher_granted(stage, false)?;
+    publish(stage, &next)?; // dead-letters the last confirmed message
     kafka::produce(stage, producer, ROUNDS)?;
     ledger.close();
-    set_bound(stage, true)?;
+    set_gate_bound(stage, true)?;
     TARGETS
         .into_iter()
         .chain([kafka::TARGET])
         .try_for_each(|queue| set_limit(stage, queue, 10_000))?;
     stage.heal()?;
-    // Wait for two maximal retry intervals: one for the dead-letter exchange, one for its queues.
+    // Wait for twice the longest retry interval. A dead letter may wait once to be routed by the
+    // dead-letter exchange, and once more to enter that exchange's queues.
     stage.wait(ms(12_000))?;
     TARGETS
         .into_iter()
@@ -176,8 +177,8 @@ fn gate_binding() -> Binding {
     binding
 }
 
-/// Declares the drill's queues and bindings. A forward rule stops working when its owner is
-/// deleted, so the administrator declares the queue that has the rule.
+/// Declares the drill's queues and bindings. The administrator declares [`WITH_RULE`], because its
+/// forward rule would stop working if the user who declared it were deleted.
 async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     let topology = owner.topology();
     for queue in DIRECT {
@@ -232,8 +233,8 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
         .await
 }
 
-/// Publishes numbered messages and returns the confirmed numbers. An attempt with an unknown
-/// outcome is repeated with new numbers.
+/// Publishes numbered messages and returns the confirmed numbers. If the outcome of an attempt is
+/// unknown, the next attempt uses new numbers.
 fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
     let next = Rc::clone(next);
     let count = stage.rng.between(1, 5);
@@ -285,7 +286,7 @@ fn set_limit(stage: &mut Stage, queue: &'static str, limit: u64) -> Outcome {
     })
 }
 
-fn set_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
+fn set_gate_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
     stage.operator_call("change a binding", move |client| async move {
         let topology = client.topology();
         if is_bound {

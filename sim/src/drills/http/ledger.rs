@@ -26,7 +26,7 @@ pub(in crate::drills) struct Ledger {
     /// The messages that a client tried to acknowledge, each with whether the acknowledgement was
     /// confirmed.
     acknowledged: RefCell<BTreeMap<u64, bool>>,
-    /// Each partition and position at which the message was seen.
+    /// For each message: every partition and position at which it was seen.
     places: RefCell<BTreeMap<u64, BTreeSet<(u64, u64)>>>,
 }
 
@@ -63,8 +63,8 @@ impl Ledger {
             let node = rng.below(NODES.len() as u64) as usize;
             if rng.percent(30) {
                 held.extend(self.receive(&host, node).await.unwrap_or_default());
-                // Acknowledge the held leases, abandon them, or keep them. Kept leases are settled
-                // later, in one request with leases from other partitions.
+                // Acknowledge the held leases, abandon them, or keep them. Keeping them lets a
+                // later request settle leases from several partitions at once.
                 match rng.below(10) {
                     0..5 => drop(
                         self.acknowledge(&host, node, std::mem::take(&mut held))

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use quorate_client::Error;
 
 use super::harness::{LOAD, NODES, OPERATOR, Outcome, Stage, ms};
-use super::shards::catalogue::pause;
+use super::shards::catalogue::set_balancing_paused;
 use super::shards::{audit, create_admin, settle};
 use crate::disk::Loss;
 pub(super) use ledger::Ledger;
@@ -27,7 +27,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     create_admin(stage)?;
     let ledger = Ledger::open(stage, PARTITIONS)?;
     settle(stage)?;
-    pause(stage, true)?;
+    set_balancing_paused(stage, true)?;
     let workload = Rc::clone(&ledger);
     let host = Rc::clone(&stage.world.clients[LOAD]);
     stage.add_load(move |_| Rc::clone(&workload).work(Rc::clone(&host)));
@@ -55,7 +55,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             ));
         }
     }
-    pause(stage, false)?;
+    set_balancing_paused(stage, false)?;
     audit(stage)
 }
 

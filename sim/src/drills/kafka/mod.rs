@@ -40,7 +40,7 @@ const WRITERS: usize = 4;
 /// How many transactions the operator aborts.
 const ABORTS: usize = 2;
 
-/// The drill's `buggify` hooks, which delay only backups.
+/// The `buggify` hooks to enable in this drill. The only one delays backups.
 pub(super) fn hooks() -> Profile {
     Profile {
         plain: true,
@@ -98,7 +98,7 @@ impl History {
             .collect()
     }
 
-    fn check_visible(&self, numbers: &[u64]) -> Outcome {
+    fn check_none_hidden(&self, numbers: &[u64]) -> Outcome {
         let hidden = numbers
             .iter()
             .find(|it| self.transactions.borrow()[**it as usize].1 == Fate::Hidden);
@@ -282,8 +282,8 @@ fn start_load(stage: &mut Stage) -> Rc<History> {
             };
             let read = async { report(read_and_check_visibility(Peer::new(&host), history).await) };
             Box::pin(join3(join_all((0..WRITERS).map(transact)), write, read)).await;
-            // Commit once and then abort, so that the compacted key's last record is an aborted
-            // one.
+            // Commit one transaction and then abort one, so that the last record of the key in the
+            // compacted topic is an aborted record.
             let mut last = [true, false].into_iter();
             report(
                 Box::pin(writer(0).run(|| last.next()))
@@ -304,7 +304,7 @@ async fn read_and_check_visibility(mut peer: Peer, history: &History) -> Outcome
         peer.fetch(PLACES[1], &mut offset, &mut numbers)
             .await
             .map_err(describe_error)?;
-        history.check_visible(&numbers)?;
+        history.check_none_hidden(&numbers)?;
     }
     Ok(())
 }
@@ -334,8 +334,8 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
     })
 }
 
-/// Checks that each transaction is in all partitions and offsets, or in none. With `is_whole`, also
-/// checks that nothing confirmed is lost.
+/// Checks that each transaction is visible in all its partitions and consumer group offsets, or in
+/// none. If `is_whole` is set, also checks that nothing confirmed is lost.
 fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
     stage.wait(ms(500))?;
     let (logs, (start, plain), offsets) =
@@ -362,7 +362,8 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
                 offsets,
             ))
         })?;
-    logs.iter().try_for_each(|log| history.check_visible(log))?;
+    logs.iter()
+        .try_for_each(|log| history.check_none_hidden(log))?;
     let found = BTreeSet::from_iter(logs[0].iter().copied());
     let last_of = |nth| {
         found

@@ -117,6 +117,7 @@ impl Peer {
         (self.exchange(&login, 1).await?.error_code == 0).then_some(())
     }
 
+    /// Sends one request on the open connection, and reads its response.
     async fn exchange<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
         let io = self.open.get_mut(&self.node)?;
         let mut body = BytesMut::new();
@@ -138,6 +139,7 @@ impl Peer {
         Some(R::Response::decode(&mut frame, version).expect("a valid response"))
     }
 
+    /// Gets a producer id and epoch. With a transactional `id`, the producer is transactional.
     pub(in crate::drills) async fn init(
         &mut self,
         id: Option<TransactionalId>,
@@ -177,6 +179,7 @@ impl Peer {
         .map(drop)
     }
 
+    /// Commits the open transaction if `commits` is set, and otherwise aborts it.
     pub(super) async fn end(
         &mut self,
         id: TransactionalId,

@@ -13,7 +13,7 @@ use super::peer::{Peer, Place, Producer};
 use super::{EVENTS, describe_error, operator_call, set_up};
 use crate::disk::Loss;
 use crate::drills::harness::{NODES, Outcome, Stage, ms};
-use crate::drills::shards::catalogue::{move_to_data_nodes, pause};
+use crate::drills::shards::catalogue::{move_to_data_nodes, set_balancing_paused};
 use crate::drills::shards::loss::recover_from;
 
 const PLACE: Place = (EVENTS, 1);
@@ -24,7 +24,7 @@ const DATA_NODES: Range<usize> = 3..6;
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
     set_up(stage, 2)?;
-    pause(stage, true)?;
+    set_balancing_paused(stage, true)?;
     move_to_data_nodes(stage, stage.world.catalogue().shard_of("default@1"))?;
 
     let producer = operator_call(stage, "begin", async |mut peer| {
@@ -64,7 +64,7 @@ fn commit(stage: &mut Stage, offset: i64) -> Outcome {
     })
 }
 
-/// The recovery rolled the consumer group's committed offset back. Checks that this offset is not
+/// Checks the consumer group's committed offset, which the recovery has rolled back. It must not be
 /// below the partition's start offset, or a client would skip to the end and miss records.
 fn check_restored_commit(stage: &mut Stage) -> Outcome {
     write(stage, READ_BY_GROUP, 7)?;

@@ -31,7 +31,7 @@ pub(super) async fn write_idempotently(peer: &mut Peer, history: &History) -> Re
     Ok(())
 }
 
-async fn is_listed(operator: &Client, writer: usize) -> bool {
+async fn has_open_transaction(operator: &Client, writer: usize) -> bool {
     let listed = operator.queues().kafka_transactions().await;
     listed.is_ok_and(|(open, _)| {
         open.iter()
@@ -77,16 +77,17 @@ impl Writer<'_> {
         let number = self.history.begin(self.nth);
         self.peer.add_partitions(id.clone(), by, &PLACES).await?;
         self.send_offset(by, number).await?;
-        // Keep the transaction open for a while, so that it can span the moments at which a backup
-        // snapshots different shards.
+        // Keep the transaction open for a while. A backup takes each shard's snapshot at a
+        // different moment, and some transactions should span those moments.
         sleep(ms(self.history.below(500))).await;
         for place in PLACES {
             self.peer.produce(place, by, sequence, number).await?;
         }
         self.history
             .set_fate(number, if commits { Fate::Unknown } else { Fate::Hidden });
-        let is_contested =
-            commits && self.history.wants_an_abort() && is_listed(self.operator, self.nth).await;
+        let is_contested = commits
+            && self.history.wants_an_abort()
+            && has_open_transaction(self.operator, self.nth).await;
         let abort = async {
             is_contested
                 && matches!(

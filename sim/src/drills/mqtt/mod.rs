@@ -2,7 +2,8 @@
 //! will once, while leaders and the gateway crash.
 //!
 //! A writer and a reader each keep their client-side session state across connections. Before the
-//! gateway dies, the writer misses some acknowledgements, so that it has to repeat stored messages.
+//! gateway dies, the writer misses some acknowledgements, so it has to resend messages that are
+//! already stored.
 
 mod peer;
 
@@ -27,13 +28,14 @@ use peer::{
 /// Each name is both an MQTT topic and the queue that receives that topic's messages.
 const NUMBERS: &str = "numbers";
 const WILLS: &str = "wills";
-/// How long to wait for a will message. This exceeds the leader's delay before it publishes the
-/// will of a lost connection.
+/// How long to wait for a will message. The leader publishes the will of a lost connection only
+/// after a delay, and this wait is longer.
 const WILL_WAIT_MS: u64 = 15_000;
 
 #[derive(Default)]
 struct Progress {
-    /// The writer's messages are numbered from 1, and the number is also the packet id.
+    /// How many messages the writer has sent. They are numbered from 1, and a message's number is
+    /// also its packet id.
     sent: Cell<u16>,
     goal: Cell<u16>,
     unreceived: RefCell<BTreeSet<u16>>,

@@ -89,10 +89,10 @@ impl Abuse {
                 }
             }
             Self::UnreadStreams => {
-                open(20, &read_request_frames("/quorate.v1.Queues/Read", "many")).await?
+                open(20, &queue_call_frames("/quorate.v1.Queues/Read", "many")).await?
             }
             Self::UnreadLargeMessages => {
-                open(20, &read_request_frames("/quorate.v1.Queues/Peek", "large")).await?
+                open(20, &queue_call_frames("/quorate.v1.Queues/Peek", "large")).await?
             }
         };
         std::future::pending().await
@@ -101,13 +101,14 @@ impl Abuse {
 
 /// Encodes calls to the RPC at `path`. That RPC's request message must have the queue's name in
 /// field 2.
-fn read_request_frames(path: &str, queue: &str) -> Vec<u8> {
+fn queue_call_frames(path: &str, queue: &str) -> Vec<u8> {
     let mut request = Vec::new();
     prost::encoding::string::encode(2, &queue.to_owned(), &mut request);
     call_frames(path, request.len(), &request)
 }
 
-/// Encodes fifty gRPC calls. Each announces a request of `length` bytes, but sends only `sent`.
+/// Encodes fifty gRPC calls. Each announces a request of `length` bytes, but carries only the bytes
+/// in `sent`.
 fn call_frames(path: &str, length: usize, sent: &[u8]) -> Vec<u8> {
     let body = [&[0][..], &(length as u32).to_be_bytes(), sent].concat();
     let flags = if sent.len() == length { END_STREAM } else { 0 };

@@ -68,7 +68,7 @@ async fn fill(client: Client) -> Result<(), Error> {
 
 /// Publishes at the target rate. Returns the time from connecting to the last receipt.
 async fn publish(client: Client, abuse: Abuse) -> Result<Duration, Error> {
-    sleep(ms(500)).await; // the abuse comes first
+    sleep(ms(500)).await; // let the abusive client start first
     let begun = Instant::now();
     let producer = client.raw_queue("neighbour").producer().open().await?;
     let mut receipts = Vec::new();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_client::{Client, ClusterLoad, Compression, OnFull, QueueSettings};
 use tokio::time::sleep;
 
-use super::{SLOW, audit, layout, place, replica, settle};
+use super::{SLOW, audit, create_namespace, layout, replica, settle};
 use crate::drills::harness::{Outcome, Shape, Stage, ms};
 
 /// Each zone has two nodes, so that any node can give up its replicas.
@@ -29,7 +29,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     for name in NAMES {
         shards.push(
             stage.operator_call("create a namespace", move |client| async move {
-                let shard = place(&client, name).await?;
+                let shard = create_namespace(&client, name).await?;
                 let queues = client.in_namespace(name).with_timeout(SLOW).queues();
                 let newest = QueueSettings {
                     max_length: Some(2),

@@ -10,7 +10,7 @@ use quorate_client::{Error, Grant, NewUser, Reason};
 use quorate_machine::Versions;
 
 use super::{
-    SLOW, add_tenant, audit, create_admin, hosts, ignore_reason, layout, place, replica,
+    SLOW, add_tenant, audit, create_admin, create_namespace, hosts, ignore_reason, layout, replica,
     set_partitioned, settle, work,
 };
 use crate::disk::Loss;
@@ -39,7 +39,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     let shard = add_tenant(stage)?.shard;
     check_zones(stage)?;
     create_admin(stage)?;
-    pause(stage, true)?;
+    set_balancing_paused(stage, true)?;
     wipe_first_host_of_shard(stage, shard)?;
     move_to_a_node_that_is_down(stage, shard)?;
     move_to_data_nodes(stage, shard)?;
@@ -53,14 +53,14 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
             client.cluster().pin_shard(id, None).await
         })?;
     }
-    pause(stage, false)?;
+    set_balancing_paused(stage, false)?;
     settle(stage)?;
     check_zones(stage)?;
     lose_a_zone(stage)?;
     audit(stage)
 }
 
-pub(in crate::drills) fn pause(stage: &mut Stage, is_paused: bool) -> Outcome {
+pub(in crate::drills) fn set_balancing_paused(stage: &mut Stage, is_paused: bool) -> Outcome {
     stage.operator_call("set balancing", move |client| async move {
         client.cluster().set_balancing_paused(is_paused).await
     })
@@ -133,7 +133,7 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
 /// the catalogue.
 fn create_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     let shard = stage.operator_call("place a namespace", async |client| {
-        place(&client, "trial").await
+        create_namespace(&client, "trial").await
     })?;
     move_to_data_nodes(stage, shard)?;
     stage.operator_call("delete it", async |client| {
@@ -147,12 +147,14 @@ fn create_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     };
     let before =
         DATA_NODES.map(|node| std::mem::replace(&mut *stage.world.nodes[node].speed.lock(), slow));
-    let found = stage.operator_call("place it again, and use it", async |client| {
-        match place(&client, "trial").await {
-            Err(error) if error.reason() == Some(&Reason::UnknownNamespace) => Ok(None),
-            placed => placed.map(Some),
-        }
-    })?;
+    let found =
+        stage.operator_call(
+            "place it again, and use it",
+            async |client| match create_namespace(&client, "trial").await {
+                Err(error) if error.reason() == Some(&Reason::UnknownNamespace) => Ok(None),
+                placed => placed.map(Some),
+            },
+        )?;
     DATA_NODES
         .into_iter()
         .zip(before)

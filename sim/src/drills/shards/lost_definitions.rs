@@ -3,7 +3,7 @@
 
 use quorate_client::{Error, Message, QueueSettings, Start, SubscriptionSettings};
 
-use super::catalogue::{move_to_data_nodes, pause};
+use super::catalogue::{move_to_data_nodes, set_balancing_paused};
 use super::loss::recover_from;
 use super::{SLOW, audit, create_admin, layout, settle};
 use crate::disk::Loss;
@@ -25,7 +25,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
             .await
     })?;
     settle(stage)?;
-    pause(stage, true)?;
+    set_balancing_paused(stage, true)?;
     let shard = layout(stage)
         .shards
         .last()
@@ -64,6 +64,6 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         let stat = client.queues().stat(QUEUE, LATE).await?;
         (stat.length > 0).ok_or(Error::Closed("its backlog is gone"))
     })?;
-    pause(stage, false)?;
+    set_balancing_paused(stage, false)?;
     audit(stage)
 }

@@ -3,7 +3,7 @@
 
 use quorate_machine::Versions;
 
-use super::catalogue::pause;
+use super::catalogue::set_balancing_paused;
 use super::{add_tenant, audit, layout, replica, settle, work};
 use crate::disk::Loss;
 use crate::drills::harness::{Outcome, Shape, Stage};
@@ -24,7 +24,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     for _ in 0..2 {
         replace_a_member(stage)?;
     }
-    pause(stage, true)?;
+    set_balancing_paused(stage, true)?;
     settle(stage)?;
     let before = data_replicas(stage);
     for count in [5, 3] {
@@ -39,7 +39,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     if before != after {
         return Err(format!("replicas were lost: {before:?} became {after:?}"));
     }
-    pause(stage, false)?;
+    set_balancing_paused(stage, false)?;
     check_member_without_kafka_stops_leading(stage)?;
     audit(stage)
 }

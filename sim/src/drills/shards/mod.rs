@@ -2,11 +2,13 @@
 //! order-processing application runs in each namespace, while `check/catalogue.rs` checks all
 //! replicas.
 //!
-//! `catalogue` tests stale cluster metadata. `loss` and `lost_definitions` test the recovery of
-//! shard 0, and the restore of all shards. `broken_link` tests relays in a partial network outage.
-//! `members` tests the changes between members of shard 0 and data nodes. `split` moves
-//! namespaces to new shards, and `partitioning` a running queue's keys to new partitions.
-//! `balance` tests the moves for load.
+//! - `catalogue`: stale cluster metadata;
+//! - `loss` and `lost_definitions`: recovering shard 0, and restoring all shards;
+//! - `broken_link`: relays during a partial network outage;
+//! - `members`: data nodes becoming members of shard 0, and the reverse;
+//! - `split`: moving namespaces to new shards;
+//! - `partitioning`: moving a running queue's keys to new partitions;
+//! - `balance`: moving replicas to even out the load.
 
 pub(super) mod balance;
 pub(super) mod broken_link;
@@ -66,7 +68,7 @@ fn ignore_reason<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Erro
     }
 }
 
-async fn place(client: &Client, name: &str) -> Result<u32, Error> {
+async fn create_namespace(client: &Client, name: &str) -> Result<u32, Error> {
     let namespaces = client.with_timeout(SLOW).namespaces();
     ignore_reason(
         Reason::NamespaceExists,
@@ -81,7 +83,7 @@ async fn place(client: &Client, name: &str) -> Result<u32, Error> {
 fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
     let name = NAMES[stage.tenants.len()];
     let shard = stage.operator_call("place a namespace", move |client| async move {
-        place(&client, name).await
+        create_namespace(&client, name).await
     })?;
     stage.operator_call("create its queues", move |client| {
         orders::open(client.in_namespace(name))
@@ -106,7 +108,7 @@ fn work(stage: &mut Stage) -> Outcome {
     Ok(())
 }
 
-/// The newest layout that a running node knows.
+/// The shard layout in the newest catalogue that any running node has.
 fn layout(stage: &Stage) -> Layout {
     let known = stage
         .world
@@ -119,7 +121,7 @@ fn layout(stage: &Stage) -> Layout {
         .unwrap_or_default()
 }
 
-fn index_of(stage: &Stage, name: &str) -> usize {
+fn node_index(stage: &Stage, name: &str) -> usize {
     stage
         .world
         .nodes
@@ -138,7 +140,7 @@ fn hosts(stage: &Stage, id: u32) -> Vec<usize> {
         .shard(id)
         .into_iter()
         .flat_map(|entry| &entry.nodes)
-        .map(|name| index_of(stage, name))
+        .map(|name| node_index(stage, name))
         .collect()
 }
 

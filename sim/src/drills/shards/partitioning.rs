@@ -58,9 +58,9 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         let namespaces = client.with_timeout(SLOW).namespaces();
         namespaces.add_partitions("default", PARTITIONS, 0).await
     })?;
-    // New partitions must hold back their messages until the old backlog is done. Consume each new
-    // partition directly. A consumer of the whole queue would give those partitions no credit, and
-    // so would not test this.
+    // New partitions must hold back their messages until the old backlog is done. To test that,
+    // attach a consumer directly to each new partition. A consumer of the whole queue would give
+    // the new partitions no credit, so they could not deliver early anyway.
     for partition in 1..PARTITIONS {
         let worker = Rc::clone(&progress);
         stage.add_load(move |client| Rc::clone(&worker).consume(client.partition(partition)));

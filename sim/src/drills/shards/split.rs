@@ -169,7 +169,8 @@ fn add_partition_during_split(stage: &mut Stage) -> Outcome {
     }
 }
 
-/// Sends numbers from partition 1 to partition 2, both in shard 0. Returns how many are confirmed.
+/// Starts relaying numbers from partition 1 to partition 2, which are both in shard 0. Returns a
+/// counter of the confirmed numbers.
 fn start_relaying(stage: &mut Stage) -> Outcome<Rc<Cell<u32>>> {
     stage.operator_call("create the queue", async |client| {
         let spec = QueueSpec::new().partitions(3).shards(1);
