@@ -20,7 +20,8 @@ use crate::seed::Rng;
 pub(crate) struct Medium {
     pub(crate) root: PathBuf,
     pub(super) files: BTreeMap<Inode, Content>,
-    /// How many files were renumbered because another file reused their inode number.
+    /// How many deleted files were given a new inode number because a new file reused their old
+    /// one.
     renumbered: u64,
     /// Each directory's entries as of its last sync.
     pub(super) names: BTreeMap<Inode, BTreeMap<OsString, Inode>>,
@@ -182,9 +183,9 @@ impl Medium {
         self.files.entry(stat.st_ino).or_default()
     }
 
-    /// Preserves a deleted file that would reappear after a power failure, because its deletion is
-    /// not durable yet. A real file system would not reuse the file's inode so early. The simulator
-    /// therefore gives the deleted file a new inode number.
+    /// Keeps the record of a deleted file whose inode number the new file `fd` has reused. If the
+    /// deletion is not durable yet, the deleted file must reappear after a power failure. A real
+    /// file system would not reuse the number so early, so the deleted file gets a new one.
     fn preserve_deleted(&mut self, fd: c_int, inode: Inode) {
         self.renumber(
             path_of(fd)
@@ -194,8 +195,8 @@ impl Medium {
         );
     }
 
-    /// Gives a fresh inode number to the file or directory that had `inode`. The directory entry
-    /// named `now` keeps the old number.
+    /// Gives a fresh inode number to the file or directory that had `inode`. `now` is the name of
+    /// the file that has reused `inode`; directory entries with that name keep the number.
     fn renumber(&mut self, now: Option<&OsString>, inode: Inode) {
         let number = Inode::MAX - self.renumbered;
         self.renumbered += 1;
@@ -215,8 +216,8 @@ impl Medium {
         self.names.extend(names.map(|names| (number, names)));
     }
 
-    /// Makes a directory's entries durable. Also records which entries are subdirectories. If one
-    /// is removed and then reappears after a power failure, it must reappear as a directory.
+    /// Makes a directory's entries durable. Also records which entries are subdirectories, so that
+    /// a removed subdirectory reappears as a directory after a power failure.
     fn sync_directory_entries(&mut self, dir: &Path, number: Inode) {
         let Ok(names) = list_entries(dir) else { return };
         for (name, &inode) in names.iter().filter(|(name, _)| dir.join(name).is_dir()) {
@@ -361,9 +362,9 @@ impl Medium {
         changes
     }
 
-    /// Returns what actually reaches the disk when a log batch is lost or misdirected. A node
-    /// cannot detect the loss of its last batch. So if the power fails before another batch
-    /// follows, the withheld batch is written after all.
+    /// Returns what actually reaches the disk when a log batch is lost or misdirected. Also
+    /// remembers the batch. If the power fails before another batch follows, the batch is written
+    /// after all, because no node could detect the loss of its last batch.
     fn withhold_log_batch(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         self.work.lies += 1;
         self.withheld = Some((stat.st_ino, Change::Put(offset, bytes.to_vec())));

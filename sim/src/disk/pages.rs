@@ -29,10 +29,10 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
 }
 
-/// A node of a leaf page: its flags, and where its data is in the page.
+/// An entry (LMDB calls it a node) of a leaf page: its flags, and where its data is in the page.
 struct Node {
     flags: u16,
-    /// Length of the value, which may lie elsewhere.
+    /// The length of the value. A large value is stored in other pages.
     len: usize,
     data: Range<usize>,
     key: Range<usize>,

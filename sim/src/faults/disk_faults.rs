@@ -22,8 +22,8 @@ const BYTES: usize = 64 << 10;
 /// The log's size limit.
 const LOG_BYTES_MAX: u64 = MIB;
 /// `STALL` is how long a log write may block before the log counts as stalled. If the log's write
-/// queue is also full, another node must lead within `BLOCKED_MAX`. That deadline is a tenth of
-/// `STALL`, plus the time for a leadership transfer.
+/// queue is also full, another node must become leader sooner, within `BLOCKED_MAX`. That is a
+/// tenth of `STALL`, plus the time for a leadership transfer.
 const STALL: Duration = Duration::from_secs(5);
 const BLOCKED_MAX: Duration = Duration::from_millis(1500);
 /// How long the disk fault lasts.
@@ -126,7 +126,7 @@ struct Observations {
     waits: bool,
 }
 
-/// Publishes to a queue that keeps `most` messages.
+/// Publishes to a queue that keeps at most `most` messages.
 pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
     let Ok(client) = host.connect(Duration::from_secs(2)) else {
         return;
@@ -157,7 +157,8 @@ pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
     }
 }
 
-/// Runs a scenario on three nodes. With `unseen`, the product's handling of the fault is disabled.
+/// Runs a scenario on three nodes. If `unseen` is set, a planted bug disables Quorate's handling of
+/// the fault.
 ///
 /// # Errors
 /// If the cluster does not behave as the scenario expects.
@@ -178,7 +179,8 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     (0..3).for_each(|node| world.start(node));
     world.start_client(0);
     until(&mut world, "a leader", |world| leader(world).is_some())?;
-    // Wait, because a newly elected leader is not asked to step down right away.
+    // Wait before injecting the fault, because a newly elected leader is not asked to step down
+    // right away.
     let began = world.elapsed() + STALL + Duration::from_secs(2);
     until(&mut world, "the warm-up", |world| {
         world.elapsed() >= began && leader(world).is_some()

@@ -62,7 +62,7 @@ fn is_stopped(world: &World, node: usize) -> bool {
 }
 
 /// Makes one of three nodes apply entries differently: the leader if `leads` is set, otherwise a
-/// follower. With `unseen`, replicas do not compare digests.
+/// follower. If `unseen` is set, the replicas do not compare their state digests.
 ///
 /// # Errors
 /// If no node stops, or the wrong one does.

@@ -21,7 +21,7 @@ pub mod smoke;
 pub mod spared;
 pub mod unanswered;
 
-// These modules were released under other names, which must keep working.
+// Earlier releases exported these modules as `ill` and `astray`. Those names must keep working.
 #[doc(hidden)]
 pub use {disk_faults as ill, divergence as astray};
 
@@ -61,8 +61,8 @@ impl FaultContext<'_> {
         }
     }
 
-    /// Resolves a target to a node, using the current leader of a random shard.
-    fn find(&mut self, whom: Target) -> usize {
+    /// Picks the node that `whom` refers to. Leader and follower are relative to a random shard.
+    fn pick_node(&mut self, whom: Target) -> usize {
         let nodes = self.world.nodes.len();
         let shard = self.any_shard();
         let leader = self.world.leader_of(shard);
@@ -213,7 +213,7 @@ impl Faults {
         let began = match self.began {
             Some(began) => began,
             None => {
-                self.set_clocks(world);
+                self.reset_clocks(world);
                 *self.began.insert(now)
             }
         };
@@ -352,11 +352,11 @@ impl Faults {
             node.space.set_full(false);
             node.space.remove_limit();
         }
-        self.set_clocks(world);
+        self.reset_clocks(world);
         self.ledger.release_all(world, history);
     }
 
-    fn set_clocks(&self, world: &World) {
+    fn reset_clocks(&self, world: &World) {
         for (node, off_ms) in world.nodes.iter().zip(&self.plan.clocks_off_ms) {
             node.clock.set_drift(0);
             node.clock.set_offset(*off_ms);
@@ -378,8 +378,8 @@ impl Faults {
         self.next == self.plan.faults.len() && self.active.is_empty()
     }
 
-    /// Whether a node may stay down at the end of the run. Only a node that has reported real disk
-    /// damage may.
+    /// Whether a node may stay down at the end of the run. That is allowed only if a fault damaged
+    /// the node's disk and the node reported the damage.
     pub(crate) fn may_stay_down(&self, node: usize) -> bool {
         self.ledger.may_stay_down(node)
     }

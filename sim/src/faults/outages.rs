@@ -74,7 +74,7 @@ impl Outages {
     }
 
     /// Marks the node as damaged, which allows it to exit from now on.
-    pub(crate) fn damage(&mut self, node: usize) {
+    pub(crate) fn mark_damaged(&mut self, node: usize) {
         self.damaged.insert(node);
     }
 
@@ -127,8 +127,8 @@ impl Outages {
         self.removable.insert(node);
     }
 
-    /// Gives a removed node an empty disk, as its operator would. Skips nodes that run in pods,
-    /// because a new pod takes care of that.
+    /// Gives a removed node an empty disk, as its operator would. Does nothing if the node runs in
+    /// a pod, because such a node clears its disk by itself.
     fn wipe_disk_if_removed(&self, world: &World, node: usize, history: &History) {
         let host = &world.nodes[node];
         if host.is_in_pods() {

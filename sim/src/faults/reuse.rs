@@ -45,10 +45,11 @@ pub enum Start {
 }
 
 /// Makes a single node lose two writes: the first batch of a reused log segment, and the write that
-/// `lost` names. Then cuts the node's power. With `unseen`, the remaining safeguard is disabled.
+/// `lost` names. Then cuts the node's power. If `unseen` is set, the log's other safeguard (see the
+/// module's documentation) is disabled too.
 ///
 /// # Errors
-/// If the run does not get that far.
+/// If a step of the scenario times out, or the node exits for a reason other than damage.
 pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     let (besides, bug) = match lost {
         Lost::Erase => (Turn::Erase, Bug::ContinuationIgnored),

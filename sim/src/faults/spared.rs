@@ -33,9 +33,9 @@ pub enum Spared {
 }
 
 impl Spared {
-    /// The nodes' disk reserve. Free pages in the state database count as free space. To make the
-    /// other follower nearly full, the reserve must therefore be well above the size of those
-    /// pages.
+    /// The nodes' disk reserve. It is larger in `Needed`, where the other follower must be nearly
+    /// full. Free pages in the state database count as free space, so the reserve must be well
+    /// above their total size.
     fn reserve_bytes(self) -> u64 {
         if self == Spared::Needed {
             2 * DISK_RESERVE_BYTES
@@ -45,8 +45,8 @@ impl Spared {
     }
 }
 
-/// Runs a scenario on three nodes, one of them low on disk space. With `unseen`, the protection is
-/// disabled.
+/// Runs a scenario on three nodes, one of them low on disk space. If `unseen` is set, replication
+/// ignores the follower's lack of space.
 ///
 /// # Errors
 /// If the cluster does not behave as the scenario expects.
@@ -57,8 +57,8 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     // Use a high log size limit, so that no purge makes the follower need a snapshot.
     plan.raft.log_bytes_max = 512 * MIB;
     if spared != Spared::NewLeader {
-        // Use long heartbeat intervals. Simulated links and disks are slow, and need a second for
-        // the data that fast hardware carries between two normal heartbeats.
+        // Use long heartbeat intervals. Simulated links and disks are slow. They need a second to
+        // move as much data as fast hardware moves between two normal heartbeats.
         plan.raft.heartbeat_ms = 1000;
         plan.raft.election_ms_min = 2000;
         plan.raft.election_ms_max = 3000;
@@ -152,8 +152,8 @@ fn run_new_leader_scenario(
     until(world, "a snapshot from the first leader", |world| {
         purged(world).is_some()
     })?;
-    // Stall the follower's disk. The new leader then learns that the follower is low on space
-    // before the follower answers any log probe.
+    // Stall the follower's disk, so that it cannot answer yet when the new leader probes its log.
+    // The new leader then learns first that the follower is low on space.
     world.nodes[follower].stall_disk(true);
     // The leader steps down because it is low on disk space.
     world.nodes[led].space.limit_free_bytes(10 * MIB);

@@ -50,8 +50,8 @@ impl Action {
             Self::Recreate | Self::Stall => layout.has_flows,
             Self::Raise => layout.has_flows && layout.partitions > 0,
             Self::MoveReplica | Self::StopShard | Self::AddShard => layout.is_sharded(),
-            // Allow splits only with these two end-of-run scenarios. The others rely on partitions
-            // staying in their shards.
+            // Allow splits only if the end-of-run scenario is `Calm` or `Full`. The other scenarios
+            // rely on partitions staying in their shards.
             Self::Split => {
                 layout.is_sharded() && matches!(layout.ending, Ending::Calm | Ending::Full)
             }

@@ -229,8 +229,8 @@ fn draw_crash_installing(rng: &mut Rng, nodes: usize, target: Option<Target>) ->
 
 fn draw_slow_disk(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
     let least = draw_duration_ms(rng, 5, 5000);
-    // Bound the latency. Disk operations that start during the fault must finish before the final
-    // deadline for the nodes to agree.
+    // Limit the latency. An operation that starts during the fault stays slow after the fault ends,
+    // and must still finish before the deadline for the nodes to converge.
     Fault::SlowDisk {
         whom: target_or_random(rng, nodes, target),
         latency: (least, least + draw_duration_ms(rng, 1, 10_000)),

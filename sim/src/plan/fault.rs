@@ -142,8 +142,9 @@ pub(crate) enum Fault {
         lost: u32,
         misdirected: u32,
     },
-    /// A node's disk is wiped while few nodes have the newest entries. A minority is first cut off
-    /// for `behind`, and other up-to-date nodes go down at the same time as the wipe.
+    /// A node's disk is wiped while few nodes have the newest entries. First, a minority is cut off
+    /// for the duration `behind`, so that it lags. Other up-to-date nodes then go down at the same
+    /// time as the wipe.
     LostDisk {
         node: usize,
         behind: Duration,
@@ -165,8 +166,8 @@ pub(crate) enum Fault {
     Hang(Target),
     /// A running node's data directory is deleted.
     Gone { node: usize },
-    /// A node stays down for `away`, and then crashes repeatedly while it receives a snapshot, each
-    /// time within `ops_max` disk operations.
+    /// A node stays down for the duration `away`, and then crashes repeatedly while it receives a
+    /// snapshot. Each crash comes within `ops_max` disk operations.
     CrashInstalling {
         whom: Target,
         away: Duration,

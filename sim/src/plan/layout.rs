@@ -96,7 +96,8 @@ impl Layout {
             &mut Rng::new(seed, "layout"),
         );
         // Every third seed runs an upgrade. With one shard, that upgrade may start from any old
-        // format version, so such seeds get no random quotas or end-of-run scenario.
+        // format version, including those that lack some quotas. Such seeds therefore get no random
+        // quotas or end-of-run scenario.
         let draws = !profile.plain && (layout.is_sharded() || !seed.is_multiple_of(3));
         let rng = &mut Rng::new(seed, "layout/quotas");
         let drawn = rng.percent(30) && draws;

@@ -61,7 +61,7 @@ pub(crate) struct Plan {
     pub(crate) map_bytes_max: u64,
     /// Nodes with thin-provisioned disks, which allocate space only when it is written.
     pub(crate) thin_disks: Vec<usize>,
-    /// A node's admission budget for unanswered requests.
+    /// A node's memory limit for unanswered requests, in bytes.
     pub(crate) unanswered_bytes_max: u64,
     /// Whether nodes set aside unusable data and rejoin as new members.
     pub(crate) rejoin: bool,
@@ -160,8 +160,8 @@ impl Plan {
         self.layout = layout;
     }
 
-    /// Draws the faults, including one rolling upgrade that spans most of the run. With a random
-    /// duration, the upgrade would often end before it reached the last node.
+    /// Draws the faults, and adds one rolling upgrade that spans most of the run. The upgrade's
+    /// duration is fixed, because a random one would often end before the last node was upgraded.
     fn draw_faults_around_an_upgrade(&mut self) {
         self.kinds.retain(|kind| {
             !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.can_destroy_data()
@@ -262,8 +262,8 @@ impl Plan {
             }
         }
         drawn.extend(self.draw_actions(profile));
-        // This sort keeps the order of the faults of each kind. The sort is stable, and the start
-        // times within a kind only increase.
+        // The faults of each kind stay in the order in which they were drawn: the sort is stable,
+        // and their start times only increase.
         drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind()));
         let numbered = drawn.into_iter().enumerate();
         self.faults = numbered
@@ -276,7 +276,8 @@ impl Plan {
             .collect();
     }
 
-    /// Draws the operator's actions. Unlike faults, they may fall in quiet periods.
+    /// Draws the operator's actions. Unlike faults, they may also happen in the periods that the
+    /// plan keeps free of faults.
     fn draw_actions(&self, profile: &Profile) -> Vec<(Duration, Duration, Fault)> {
         let mut drawn = Vec::new();
         for action in Action::ALL
@@ -467,8 +468,8 @@ fn draw_raft_settings(rng: &mut Rng) -> quorate_raft::Settings {
     let election_ms_max = rng.between(election_ms_min + 100, 1500);
     let log_bytes_max = match rng.below(3) {
         0 => 64 << 20,
-        // Draw a log size limit below the few MiB that a run writes, at one block or more per
-        // entry. The limit forces purges, so that returning followers need snapshots.
+        // A run writes a few MiB of log, because each entry takes at least one block. A smaller
+        // limit forces purges, so that returning followers need snapshots.
         _ => rng.magnitude(16 << 10, 2 << 20),
     };
     quorate_raft::Settings {
@@ -533,9 +534,11 @@ fn draw_fault_kinds(rng: &mut Rng) -> BTreeSet<Kind> {
         .collect()
 }
 
-/// Removes fault kinds that conflict. Only a minority of nodes may be damaged, and none while
-/// members are being removed. Upgrades also conflict with faults that make a node rejoin. If the
-/// format version were raised while such a node was away, its old release would be rejected.
+/// Removes fault kinds that conflict:
+///
+/// - Only a minority of nodes may be damaged, and none in a run that removes members.
+/// - Upgrades exclude faults that make a node rejoin. If the format version were raised while
+///   the node was away, the cluster would reject the node's old release.
 fn without_conflicts(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
         let has_conflict = kinds

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{FaultContext, any_replica, corruptible_ranges, flip_random_bit, victim_paths};
+use super::{FaultContext, corruptible_ranges, flip_random_bit, pick_replica_dir, victim_paths};
 use crate::disk::{Bytes, Image, Loss};
 use crate::faults::Injector;
 use crate::plan::{Damage, Victim};
@@ -78,8 +78,8 @@ impl Injector for AtRest {
     fn end(&mut self, site: &mut FaultContext<'_>) {
         // Crash the node again, because another fault may have restarted it.
         site.world.crash(self.node, self.loss);
-        site.ledger.damage(self.node);
-        let replica = any_replica(site, self.node);
+        site.ledger.mark_damaged(self.node);
+        let replica = pick_replica_dir(site, self.node);
         site.world.nodes[self.node].with_image(|image| self.corrupt(image, &replica, site.rng));
         site.ledger.allow_restart(site.world, self.node);
     }

@@ -1,7 +1,7 @@
 //! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files it
 //! changes only stored values, because a corrupt B-tree could crash the simulator.
 
-use super::{FaultContext, any_replica, corruptible_ranges, flip_random_bit, victim_paths};
+use super::{FaultContext, corruptible_ranges, flip_random_bit, pick_replica_dir, victim_paths};
 use crate::faults::Injector;
 use crate::plan::Victim;
 
@@ -20,8 +20,8 @@ impl Rot {
 
 impl Injector for Rot {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        site.ledger.damage(self.node);
-        let replica = any_replica(site, self.node);
+        site.ledger.mark_damaged(self.node);
+        let replica = pick_replica_dir(site, self.node);
         let node = &site.world.nodes[self.node];
         if !node.is_running() {
             return format!("{} does not run", node.name());

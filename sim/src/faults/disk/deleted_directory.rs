@@ -19,7 +19,7 @@ impl Gone {
 impl Injector for Gone {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let node = &site.world.nodes[self.node];
-        site.ledger.damage(self.node);
+        site.ledger.mark_damaged(self.node);
         if node.with_image(|image| *image = Image::default()).is_some() {
             return format!("{}, which is down", node.name());
         }

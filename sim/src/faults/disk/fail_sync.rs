@@ -27,7 +27,7 @@ impl FailSync {
 
 impl Injector for FailSync {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         site.ledger.allow_exit(self.node);
         self.set_sync_failure(site, true);
         site.world.nodes[self.node].name()

@@ -23,7 +23,7 @@ impl Full {
 
 impl Injector for Full {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         site.world.nodes[self.node].name()
     }
 
@@ -34,7 +34,7 @@ impl Injector for Full {
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
         // Allow the node to exit during startup. It may have started since the last tick, and
-        // already have hit the full disk.
+        // already have failed on the full disk.
         site.ledger.allow_exit_at_start(self.node);
         self.set_disk_full(site, false);
     }

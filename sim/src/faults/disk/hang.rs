@@ -19,7 +19,7 @@ impl Hang {
 
 impl Injector for Hang {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         site.world.nodes[self.node].stall_disk(true);
         site.world.nodes[self.node].name()
     }

@@ -26,7 +26,7 @@ impl LogStalls {
 
 impl Injector for LogStalls {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         site.world.nodes[self.node].stall_log(true);
         site.world.nodes[self.node].name()
     }

@@ -31,7 +31,7 @@ impl Lies {
 
 impl Injector for Lies {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        site.ledger.damage(self.node);
+        site.ledger.mark_damaged(self.node);
         self.set_write_faults(site, self.lost, self.misdirected);
         let name = site.world.nodes[self.node].name();
         format!(

@@ -41,7 +41,7 @@ const GENERATIONS_MAX: u64 = 4096;
 const SEGMENTS_MAX: u64 = 4096;
 
 /// Picks one of a node's replicas, and returns its directory relative to the data directory.
-fn any_replica(site: &mut FaultContext<'_>, node: usize) -> PathBuf {
+fn pick_replica_dir(site: &mut FaultContext<'_>, node: usize) -> PathBuf {
     let shard = site.any_shard();
     let is_held = site.world.hosts_of(shard).contains(&node);
     quorate_storage::shard_dirs::path(Path::new(""), if is_held { shard } else { 0 })

@@ -24,7 +24,7 @@ impl SlowDisk {
 
 impl Injector for SlowDisk {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         let node = &site.world.nodes[self.node];
         *node.speed.lock() = DiskSpeed {
             latency: self.latency,

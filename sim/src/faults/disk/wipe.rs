@@ -46,7 +46,7 @@ impl Lost {
             site.ledger.keep_down(node);
             site.world.crash(node, self.loss);
         }
-        site.ledger.damage(self.node);
+        site.ledger.mark_damaged(self.node);
         site.world.nodes[self.node].with_image(|image| *image = Image::default());
         site.ledger.allow_restart(site.world, self.node);
     }

@@ -22,7 +22,7 @@ impl Hold {
 
 impl Injector for Hold {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        let host = self.whom.map(|whom| site.find(whom));
+        let host = self.whom.map(|whom| site.pick_node(whom));
         self.pairs = host.map_or_else(|| all_host_pairs(site), |host| links_of_host(site, host));
         for (a, b) in &self.pairs {
             site.world.net.hold(&mut site.world.sim, *a, *b);

@@ -31,7 +31,7 @@ pub(super) fn cuts(shape: &Shape, site: &mut FaultContext<'_>) -> (Cuts, String)
     let nodes = site.world.net.nodes();
     let hosts = site.world.net.hosts();
     let mut who = None;
-    let mut find = |site: &mut FaultContext<'_>, whom: Target| *who.insert(site.find(whom));
+    let mut find = |site: &mut FaultContext<'_>, whom: Target| *who.insert(site.pick_node(whom));
     let cuts = match shape {
         Shape::Halves(half) => {
             let mut cuts = cuts_between_nodes(nodes, |a, b| half.contains(&a) != half.contains(&b));

@@ -24,7 +24,7 @@ impl Slow {
 
 impl Injector for Slow {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        let host = site.find(self.whom);
+        let host = site.pick_node(self.whom);
         self.pairs = links_of_host(site, host);
         for pair in &self.pairs {
             site.world

@@ -29,7 +29,7 @@ impl Injector for Move {
         // Until the cluster has formed, nodes know each other only from the address list. So before
         // then, restart every node with the new list.
         self.nodes = match self.whom.filter(|_| has_formed(site.world)) {
-            Some(whom) => vec![site.find(whom)],
+            Some(whom) => vec![site.pick_node(whom)],
             None => (0..site.world.nodes.len()).collect(),
         };
         for &node in &self.nodes {

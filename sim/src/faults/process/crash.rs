@@ -30,7 +30,7 @@ impl Crash {
 
 impl Injector for Crash {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         site.ledger.keep_down(self.node);
         if self.ops == 0 && self.loss != Loss::Torn {
             site.world.crash(self.node, self.loss);

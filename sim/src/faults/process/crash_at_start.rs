@@ -30,7 +30,7 @@ impl CrashAtStart {
 
 impl Injector for CrashAtStart {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);
         let name = site.world.nodes[self.node].name();

@@ -48,7 +48,7 @@ impl CrashInstalling {
 
 impl Injector for CrashInstalling {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         self.next = site.elapsed() + self.away;
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);

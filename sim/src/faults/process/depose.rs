@@ -33,7 +33,7 @@ impl Depose {
 
 impl Injector for Depose {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        let leader = site.find(Target::Leader);
+        let leader = site.pick_node(Target::Leader);
         let others: Vec<usize> = (0..site.world.nodes.len())
             .filter(|node| *node != leader)
             .collect();

@@ -25,8 +25,8 @@ pub(super) use rolling::Rolling;
 use super::FaultContext;
 use crate::disk::{Failure, Loss};
 
-/// Schedules a crash `ops` disk operations from now. A crash with torn writes always happens during
-/// the operation, even if `after` is set.
+/// Schedules a crash `ops` disk operations from now. If `after` is set, that operation completes
+/// first. A crash with torn writes ignores `after`, and always happens during the operation.
 fn schedule_crash(site: &FaultContext<'_>, node: usize, ops: u64, after: bool, loss: Loss) {
     let medium = site.world.nodes[node].medium();
     let mut medium = medium.borrow_mut();

@@ -27,7 +27,7 @@ impl Pause {
 
 impl Injector for Pause {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         for other in self.other_hosts(site) {
             site.world.net.hold(&mut site.world.sim, self.node, other);
         }

@@ -33,7 +33,7 @@ impl Remove {
 
 impl Injector for Remove {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.node = site.find(self.whom);
+        self.node = site.pick_node(self.whom);
         site.ledger.allow_removal(self.node);
         if let Some(loss) = self.dead {
             site.ledger.keep_down(self.node);

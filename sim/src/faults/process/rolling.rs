@@ -96,7 +96,7 @@ impl Injector for Rolling {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // The node may still be shutting down. The supervisor then restarts it later.
+        // The node may still be shutting down. If so, `Outages::supervise` restarts it later.
         if let Some(node) = self.stopping.take() {
             self.restart_node(site, node);
         }
