@@ -22,7 +22,7 @@ use crate::seed::Rng;
 /// The longest that an actor sleeps before checking whether the workload is stopping.
 pub(crate) const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A host has fewer actors than this.
+/// An exclusive upper bound on the number of actors on one host.
 const ACTORS_MAX: u32 = 100;
 
 /// The state that all actors share. It outlives client processes.
@@ -159,8 +159,8 @@ impl Cx {
         self.at(self.shared.plan.single_partition_site(self.site))
     }
 
-    /// Creates a queue with the namespace's number of partitions, but at most `most`. Only the log
-    /// replay checks this call.
+    /// Creates a queue with as many partitions as the namespace has, up to the limit `most`. Only
+    /// the log replay checks this call.
     pub(crate) async fn create_queue_across_partitions(
         &self,
         name: &str,
@@ -252,7 +252,8 @@ impl Cx {
         }
     }
 
-    /// Sleeps for a random time within the bounds, and then until the actor's quiet period ends.
+    /// Sleeps for a random time within `bounds_ms`. If the actor is then in one of its recurring
+    /// idle periods, sleeps on until that period ends.
     pub(crate) async fn think(&self, rng: &mut Rng, bounds_ms: (u64, u64)) {
         self.pause(Duration::from_millis(rng.between(bounds_ms.0, bounds_ms.1)))
             .await;

@@ -2,8 +2,8 @@
 //!
 //! `plan.rs` configures the clients, `actors/` implements their behaviour, and `operations/` wraps
 //! each call. Each simulated process runs several clients, and occasionally crashes and restarts.
-//! `outbox.rs` holds the producer state that survives a crash. `site.rs` spreads the clients over
-//! the layout, `flows/` has chains of transactions, and `runs/` has durable workflows.
+//! `outbox.rs` holds the producer state that survives a crash. `site.rs` assigns the clients to
+//! namespaces and partitions. `flows/` runs chains of transactions, and `runs/` durable workflows.
 
 mod actors;
 mod body;
@@ -126,8 +126,8 @@ impl Workload {
         self.shared.book.clone()
     }
 
-    /// Kills and restarts client processes, or after [`Workload::quiesce`] advances the shutdown.
-    /// Call it once per tick.
+    /// Kills and restarts client processes. After [`Workload::quiesce`], it advances the workload's
+    /// shutdown instead. Call it once per tick.
     pub(crate) fn step(&mut self, world: &mut World) {
         match self.phase {
             Phase::Working => {
@@ -138,7 +138,7 @@ impl Workload {
             Phase::Stopping(since) => {
                 let ended = (0..self.hosts.len()).all(|id| self.shared.has_ended(id));
                 if ended || world.elapsed() > since + STOP_TIMEOUT {
-                    self.drain(world);
+                    self.start_draining(world);
                 }
             }
             Phase::Draining => {}
@@ -205,7 +205,7 @@ impl Workload {
         world.start_client(id);
     }
 
-    fn drain(&mut self, world: &mut World) {
+    fn start_draining(&mut self, world: &mut World) {
         self.phase = Phase::Draining;
         for id in 0..self.hosts.len() {
             if !self.shared.has_ended(id) {

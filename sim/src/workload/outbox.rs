@@ -24,7 +24,8 @@ pub(crate) enum Fate {
 /// The messages sent in one producer session, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    /// `last_seq` when the session was last opened, or `None` if that is unknown.
+    /// The last sequence number that the server had stored when the session was last opened, or
+    /// `None` if that is unknown.
     base: Option<u64>,
     /// The messages sent since the session was last opened.
     messages: Vec<(SentMessage, Fate)>,
@@ -90,9 +91,9 @@ impl Outbox {
         self.messages.len() - 1
     }
 
-    /// Records the response for the message at `place`. Ignores a response that arrives after the
-    /// session was reopened. By then, the message's outcome is known, or `place` refers to another
-    /// message.
+    /// Records the response for the message at index `place`. Ignores a response that arrives after
+    /// the session was reopened. By then, the message's outcome is known, or the index refers to
+    /// another message.
     pub(crate) fn record_response(&mut self, place: usize, body: u64, fate: Fate) {
         if let Some((_, known)) = self
             .messages

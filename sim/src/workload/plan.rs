@@ -169,7 +169,7 @@ pub(crate) struct BulkPlan {
     pub(crate) messages: u64,
     /// The chance of sending large requests instead of running a bulk operation.
     pub(crate) long_percent: u64,
-    /// The most concurrent large requests, and the most large parts in each.
+    /// The limit on concurrent large transactions, and on the large values and headers in each.
     pub(crate) long_max: u64,
 }
 

@@ -55,9 +55,9 @@ impl BatchedSettle {
     }
 }
 
-/// Waits for the results of `batched`. It must list all of the consumer's batched settles since the
-/// last call. Returns `true` if every settle either succeeded or was rejected, so that the state of
-/// every lease is known.
+/// Waits for the results of the settles in `batched`. That list must hold all of the consumer's
+/// batched settles since the last call. Returns `true` if every settle either succeeded or was
+/// rejected, so that the state of every lease is known.
 pub(crate) async fn await_batched(
     cx: &Cx,
     consumer: &Consumer,

@@ -16,6 +16,7 @@ pub(crate) struct Site {
 }
 
 impl Site {
+    /// A whole namespace, without binding to one partition.
     pub(crate) fn whole(namespace: &'static str) -> Self {
         Self {
             namespace,
@@ -23,6 +24,7 @@ impl Site {
         }
     }
 
+    /// One partition of the same namespace.
     pub(crate) fn at(self, partition: u32) -> Self {
         Self {
             partition: Some(partition),

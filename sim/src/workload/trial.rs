@@ -46,7 +46,7 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
     for id in 0..NODES {
         world.start(id);
     }
-    advance(&mut world, FORMING)?;
+    advance_to(&mut world, FORMING)?;
     let mut workload = Workload::new(plan, &history);
     workload.start(&mut world);
     let mut crashing = Crashing {
@@ -107,7 +107,7 @@ fn world_options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
     }
 }
 
-fn advance(world: &mut World, to: Duration) -> Result<(), String> {
+fn advance_to(world: &mut World, to: Duration) -> Result<(), String> {
     while world.elapsed() < to {
         world.step()?;
     }

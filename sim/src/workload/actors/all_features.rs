@@ -147,6 +147,7 @@ async fn inspect(cx: &Cx, rng: &mut Rng, queue: &str) {
     }
 }
 
+/// Picks the name of a subscription at random.
 fn random_sub(rng: &mut Rng) -> &'static str {
     SUBS[rng.below(SUBS.len() as u64) as usize]
 }
@@ -216,9 +217,9 @@ fn bind_to_random_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     }
 }
 
-/// Raises a queue's partition count to the namespace's count. A lower count is avoided, because
-/// repeating such a call would repartition the namespace's KV to match. The workflow queues could
-/// then no longer use local KV keys.
+/// Raises a queue's partition count to the namespace's count, and never to a lower one. Only queues
+/// with one particular partition count may use local KV keys. Repeating this call with a lower
+/// count would give that right to this queue, and take it from the workflow queues.
 async fn raise_partitions(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.management_call(
@@ -356,7 +357,7 @@ async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer
         };
     }
     if failed {
-        *open = None; // its sequence has a gap, or its session is gone
+        *open = None; // the producer's sequence has a gap, or its session is gone
     }
 }
 

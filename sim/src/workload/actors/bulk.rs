@@ -24,7 +24,8 @@ const QUEUE: &str = "model-crowd";
 /// The dead-letter queue that receives the messages forwarded from `QUEUE`.
 const DEAD: &str = "model-crowd-dead";
 const WAIT: Duration = Duration::from_millis(300);
-/// Just under 64 KiB, the limit for a header with its name and for a KV value.
+/// The size of a large header or KV value. It is just under the 64 KiB limit that applies to a KV
+/// value, and to a header including its name.
 const LARGE_BYTES: usize = 60 << 10;
 /// The number of KV keys for large values. The keys are reused, so that the state does not grow
 /// during a run.
@@ -161,8 +162,8 @@ async fn consume_and_park(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     let _ = cx.with_hang_timeout(consumer.detach()).await; // otherwise the session times out
 }
 
-/// Sends large requests concurrently: messages with headers, and transactions with values, close to
-/// the size limit.
+/// Sends large requests concurrently. Their message headers and KV values are close to the size
+/// limit.
 async fn send_large_requests(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     create(cx, SubscriptionSettings::default()).await;
     let value = Bytes::from(vec![b'v'; LARGE_BYTES]);

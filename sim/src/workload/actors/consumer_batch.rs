@@ -131,7 +131,7 @@ impl BatchProcessor<'_> {
         self.settle_in_order(rest.collect()).await
     }
 
-    /// Settles in a batch, so that the client sends ranges.
+    /// Settles the deliveries in one batch, so that the client library sends ranges of positions.
     async fn settle_batched(&mut self, hand: Vec<Delivery>) {
         let mut batched = Vec::new();
         let mut others = Vec::new();

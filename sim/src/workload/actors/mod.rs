@@ -81,7 +81,7 @@ async fn next(
     }
 }
 
-/// Takes deliveries that have already arrived, until `hand` holds `most`.
+/// Moves deliveries that have already arrived into `hand`, until it holds `most` of them.
 fn take_buffered_deliveries(
     cx: &Cx,
     queue: &str,

@@ -39,7 +39,8 @@ struct Producer {
     rng: Rng,
     /// Whether this process has created the queue.
     created: bool,
-    /// Whether the session's `last_seq` reveals which of this producer's messages were stored.
+    /// Whether the last sequence number that the server reports for the session reveals which of
+    /// this producer's messages were stored.
     resolves: bool,
 }
 

@@ -17,8 +17,8 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
     let mut names: Vec<String> = Vec::new();
     while !cx.is_stopping() {
         match rng.below(10) {
-            // Create the queue only at a random later time. This tests that a schedule that falls
-            // due early waits for its queue.
+            // Create the queue at a random later time, not at the start. A schedule that falls due
+            // before then must wait for its queue.
             0 => drop(
                 cx.create_queue_across_partitions(QUEUE, u32::MAX, QueueSettings::default().into())
                     .await,

@@ -1,10 +1,10 @@
-//! Records each item of work and what became of it, and checks:
+//! Records each work item of the workflows and what became of it, and runs these checks:
 //!
 //! | Check | Holds |
 //! |---|---|
 //! | `flow-once` | A message is stored in one place, and acknowledged work never returns |
 //! | `flow-lost` | Confirmed work finishes |
-//! | `flow-phantom` | Refused work does not |
+//! | `flow-phantom` | Refused work never finishes |
 //! | `flow-order` | Nothing overtakes a confirmed message of its key |
 //! | `flow-progress` | Work between healthy partitions is confirmed and finishes while another is impaired |
 //! | `fan-in` | A fan-in continues once, when all its children are done |
@@ -94,7 +94,8 @@ struct Item {
     outcome: Outcome,
     /// The outcome of signalling the item's event, once the signal is sent.
     signal: Option<Outcome>,
-    /// Where each of the item's messages that reached a worker is stored, by fan-in child number.
+    /// Where the item's input messages are stored, by fan-in child number. A message is listed once
+    /// it has reached a worker.
     inputs: BTreeMap<u32, Place>,
     /// Where the item's final message is stored, once a consumer has received it.
     output: Option<Place>,
@@ -104,7 +105,8 @@ struct Item {
 }
 
 impl Item {
-    /// The name of the check specific to this kind of item, or `otherwise`.
+    /// The name of the check for fan-ins or for waits, if the item is one. Otherwise returns the
+    /// name `otherwise`.
     fn check_name(&self, otherwise: &'static str) -> &'static str {
         match self.kind {
             Kind::FanIn { .. } => "fan-in",
@@ -137,8 +139,8 @@ pub(crate) struct Pages {
     /// When the ledger queue was last created. Messages sent before then may have been deleted with
     /// the previous queue.
     pub(crate) ledger_since: Duration,
-    /// The queues' partition count, if each fan-in and event must stay within one partition. That
-    /// is the case when the cluster's format version may be too old to relay them.
+    /// If set, each fan-in and event must stay within one partition, because the cluster's format
+    /// version may be too old to relay them. The value is the queues' partition count.
     pub(crate) local_joins: Option<u32>,
     /// The partitions that are losing data.
     losing: BTreeSet<u32>,
@@ -418,8 +420,8 @@ impl Pages {
             .collect()
     }
 
-    /// Among the work items that avoid the `impaired` partitions, reports the first that is
-    /// unfinished and the first that is unconfirmed.
+    /// Reports the first unfinished work item and the first unconfirmed one. Ignores items that use
+    /// the `impaired` partitions.
     pub(crate) fn progress_violations(
         &mut self,
         period: &Range<Duration>,

@@ -1,5 +1,5 @@
-//! Workflows as applications write them: workers, steps that change the key, fan-in, events and
-//! publishes that enter at another partition.
+//! Workflows as applications write them, with workers, fan-ins and events. Some steps publish under
+//! another key than they received, and some publishes are relayed from another partition.
 //!
 //! `submit` starts items of work, `serve` runs the workers and consumers, and `book` checks that
 //! each item finishes exactly once. The queues are partitioned if the layout has partitions.
@@ -91,8 +91,8 @@ fn subscription_settings(order: DeliveryOrder) -> SubscriptionSettings {
     }
 }
 
-/// Creates all workflow queues except the ledger queue. The order matters. Only queues with the
-/// same partition count as the first one created may use local KV keys.
+/// Creates all workflow queues except the ledger queue. The order of creation matters: a queue may
+/// use local KV keys only if it has the same partition count as the first queue.
 pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
     let queues = client.queues();
     for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {

@@ -26,7 +26,8 @@ pub(in crate::workload) async fn serve(cx: &Cx) {
     let book = &cx.shared.book;
     let partitions = cx.shared.plan.layout.partitions;
     let workers = [ORDERS, PARTS, EXTRAS].map(|queue| work(&cx.client, book, queue));
-    // The journal's consumer gets a credit of 1, to test that credit rotates among the partitions.
+    // The journal's consumer gets a credit of 1. This tests that the client passes that one credit
+    // from partition to partition.
     let results = Sink {
         client: cx.client.clone(),
         book,

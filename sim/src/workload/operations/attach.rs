@@ -7,7 +7,8 @@ use super::Consumer;
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
-/// Gives some consumers a byte credit so small that it limits them before the message credit does.
+/// The byte credit for a consumer with this message credit. For some consumers, it is so small that
+/// it runs out before the message credit does.
 fn byte_credit(credit: u32) -> u64 {
     if credit.is_multiple_of(3) {
         u64::from(credit) * 20

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_machine::command::Op;
 
-/// Each RPC and command, with the files or the functions of `simple.rs` that exercise it.
+/// Each RPC and command, with the names of the wrappers that exercise it. A wrapper is a file in
+/// this directory or a function in `simple.rs`.
 const USED: &[(&str, &[&str])] = &[
     ("rpc Audit", &["audit"]),
     ("rpc Backup", &["backup"]),
@@ -14,9 +15,9 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Scrub", &["upkeep"]),
     ("rpc Members", &["members"]),
     ("rpc Status", &["status"]),
-    ("rpc Diagnose", &[]), // no part of the state: in `drills/`
+    ("rpc Diagnose", &[]), // does not touch the state; called in `drills/`
     ("rpc Recover", &[]),  // in `operator.rs`
-    ("rpc Occupy", &[]),   // no part of the state: the gateway calls it in `drills/amqp`
+    ("rpc Occupy", &[]),   // does not touch the state; the gateway calls it in `drills/amqp`
     ("rpc Close", &[]),    // in `drills/mqtt`, like the next three
     ("rpc Subscribe", &[]),
     ("rpc Unsubscribe", &[]),

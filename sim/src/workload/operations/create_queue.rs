@@ -47,8 +47,8 @@ pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
         },
         lease: given(queue.lease_ms),
         backoff: given(queue.backoff_ms.0).zip(given(queue.backoff_ms.1)),
-        // Keep key-ordered queues from parking messages. Such a queue may be deleted before a peek
-        // shows the checks which messages were parked.
+        // Keep key-ordered queues from parking messages. The checks learn of parked messages only
+        // from peeks, and such a queue may be deleted before any peek shows them.
         max_deaths: if is_keyed(&queue.name) {
             Some(DEATHS_MAX)
         } else {

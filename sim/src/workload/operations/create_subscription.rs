@@ -14,8 +14,8 @@ pub(crate) async fn call(
     settings: &SubscriptionSettings,
 ) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
-    // Avoid `Earliest`, because the earliest position depends on timing. Ticks delete the messages
-    // that the other subscriptions have finished.
+    // Avoid `Earliest`. Ticks delete the messages that the other subscriptions have finished, so
+    // the earliest position depends on timing.
     let start = Start::Latest;
     cx.management_call(
         queue,

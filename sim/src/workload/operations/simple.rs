@@ -74,7 +74,7 @@ pub(crate) async fn create_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
     }
 }
 
-/// Adds the user's well-known token again, under another name.
+/// Adds the user's predictable token (see [`token_of`]) again, under another name.
 pub(crate) async fn create_token(cx: &Cx, user: &str, ttl: Option<Duration>) -> Result<(), Answer> {
     cx.management_call(
         "",
@@ -86,7 +86,7 @@ pub(crate) async fn create_token(cx: &Cx, user: &str, ttl: Option<Duration>) -> 
     .await
 }
 
-/// Creates a user with a well-known token.
+/// Creates a user with a predictable token (see [`token_of`]).
 pub(crate) async fn create_user(cx: &Cx, user: &str, grants: Vec<Grant>) -> Result<(), Answer> {
     let new = NewUser {
         password: None,

@@ -1,14 +1,14 @@
-//! Records what became of each workflow run, and checks:
+//! Records what became of each workflow run, and runs these checks:
 //!
 //! | Check | Holds |
 //! |---|---|
 //! | `run-once` | An id starts one run |
 //! | `run-order` | A run begins only after the confirmed earlier runs of its key have ended |
 //! | `run-replay` | Each replay sees the same results, times and random values |
-//! | `run-effects` | A step's transaction commits once, and exactly if the step succeeds |
+//! | `run-effects` | A step's transaction commits once if the step succeeds, and otherwise never |
 //! | `run-undo` | A failed run undoes the steps that took effect, in reverse order |
 //! | `run-signal` | A confirmed signal is received once, or reported as unread |
-//! | `run-result` | Results reach their own run, and the run ends as its code did |
+//! | `run-result` | Results reach the right run, and its final state matches its code's result |
 //! | `run-lost` | Every confirmed run ends, and none parks |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use super::script::Note;
 use crate::interpose;
 use crate::violation::{Sort, Violation};
 
-/// A check's name, and what is wrong.
+/// The name of a failed check, and a description of the problem.
 type Finding = (&'static str, String);
 
 #[derive(Debug, Default)]
@@ -188,7 +188,8 @@ impl Ledger {
     fn check_order(&mut self, run: usize) {
         let own = &self.runs[run];
         // A workflow run must wait for the unfinished earlier runs of its key. Cancelled runs are
-        // exempt. Such a run can end just as a worker with an expired lease begins to execute it.
+        // exempt, because a cancelled run may already have ended when a worker whose lease has
+        // expired begins to execute it.
         let blocks = |(number, other): (usize, &Record)| {
             let is_ahead =
                 other.identity.is_some() || other.confirmed_at.is_some_and(|at| at <= own.began);
@@ -268,8 +269,8 @@ impl Ledger {
     pub(super) fn record_delivery(&mut self, note: Note, place: (u32, u64)) {
         let (Note::Effect { run, .. } | Note::Call { run, .. } | Note::Signal { run, .. }) = note;
         let record = &mut self.runs[run];
-        // A signal may legitimately appear twice. If a relayed duplicate arrives after the workflow
-        // run has ended, it is reported as an unread signal.
+        // A signal may legitimately appear twice. A relay can duplicate it, and a duplicate that
+        // arrives after the workflow run has ended is reported as an unread signal.
         let is_signal = matches!(note, Note::Signal { .. });
         if *record.mail.entry(note).or_insert(place) != place && !is_signal {
             self.record_violation("run-effects", run, format!("has published {note:?} twice"));
@@ -344,7 +345,7 @@ impl Ledger {
         &self.violations
     }
 
-    /// For each workflow run that began before `before`, what has yet to happen.
+    /// Describes what has yet to happen for each workflow run that began before the time `before`.
     fn missing(&self, before: Duration) -> impl Iterator<Item = (usize, Option<Finding>)> {
         let all = self.runs.iter().enumerate();
         let due = all.filter(move |(_, record)| record.began < before && record.must_finish());

@@ -64,13 +64,17 @@ pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<()
 pub(super) async fn serve(cx: &Cx) {
     let book = &cx.shared.book;
     futures::join!(
-        Box::pin(execute(&cx.client, book, cx.who.client.is_multiple_of(2))),
+        Box::pin(run_worker(
+            &cx.client,
+            book,
+            cx.who.client.is_multiple_of(2)
+        )),
         Box::pin(consume_mail_queue(&cx.client, book)),
         Box::pin(poll_run_states(&cx.client, book))
     );
 }
 
-async fn execute(client: &Client, book: &Book, replays_always: bool) {
+async fn run_worker(client: &Client, book: &Book, replays_always: bool) {
     let context = script::Context {
         client: client.clone(),
         book: book.clone(),

@@ -45,8 +45,9 @@ pub(super) enum Action {
     Race {
         sleep_ms: u64,
     },
-    /// Tests a tie in a race. Waits for an event, then races the next event against a sleep that
-    /// ends at the first event's timestamp. Both events may have that same timestamp.
+    /// Tests a race that ends in a tie. The run waits for one event, and then races a second event
+    /// against a sleep. The sleep ends at the first event's timestamp, which the second event may
+    /// share.
     Tie,
 }
 
@@ -81,8 +82,8 @@ pub(super) enum Note {
 }
 
 impl Script {
-    /// Draws a script. `child` registers a child run and returns its number; without `child`, the
-    /// script starts none.
+    /// Draws a script. The callback `child` registers a child run and returns its number. Without
+    /// that callback, the script starts no child runs.
     pub(super) fn draw(
         rng: &mut Rng,
         run: usize,
@@ -101,7 +102,8 @@ impl Script {
                 (4 | 5, _) => Action::Event {
                     timeout_ms: rng.below(900),
                 },
-                // A sleep of 0 ends at the very time at which the wait for the event begins.
+                // With a sleep of 0, the sleep ends at the same moment as the wait for the event
+                // begins.
                 (6 | 7, _) => Action::Race {
                     sleep_ms: *rng.pick(&[0, 0, 300]),
                 },
