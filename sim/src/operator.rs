@@ -30,8 +30,8 @@ const ADDED: &str = "added";
 /// The operator starts no shard split once there are this many data shards. Each extra shard slows
 /// the run down.
 const SHARDS_MAX: usize = 5;
-/// The fault number used to stall consumers while a queue is repartitioned. No real fault has this
-/// number.
+/// While the operator repartitions a queue, it may stall the queue's consumers. Stalls are recorded
+/// by fault number, so it uses this one, which no real fault has.
 const RAISE_STALL: usize = usize::MAX - 1;
 
 type Job = Box<dyn FnOnce(JobContext) -> LocalBoxFuture<'static, ()>>;
@@ -53,8 +53,8 @@ pub(crate) struct Operator {
     /// Counts the running jobs through its reference count. Each job holds a clone until it is
     /// done.
     jobs: Rc<()>,
-    /// Counts the running jobs that change the ledger queue. Each such job holds a clone until it
-    /// is done.
+    /// Counts the running jobs that change the [`LEDGER`] queue. Each such job holds a clone until
+    /// it is done.
     ledger_jobs: Rc<()>,
 }
 
@@ -295,14 +295,15 @@ impl Operator {
         });
     }
 
-    /// Starts a shard again from the replica that was restored on a node.
+    /// Restarts a shard from a backup that has already been restored as a replica on `node`.
     pub(crate) fn restart_shard_from_backup(&self, shard: u32, node: String) {
         self.add_retried("refound a shard", async move |context| {
             context.client.cluster().refound_shard(shard, &node).await
         });
     }
 
-    /// Realigns each queue's partitions after a data loss, as the manual describes.
+    /// Realigns each queue's partitions after a data loss, by repartitioning the queue to its
+    /// current partition count. The manual describes this repair.
     pub(crate) fn realign_partitions(&self) {
         self.add_retried("realign the queues' partitions", async |context| {
             let queues = context.home_namespace_client().queues();
@@ -449,8 +450,8 @@ impl JobContext {
     }
 
     async fn create_ledger(&self, rng: &mut Rng) {
-        // These end-of-run scenarios impair one partition while another keeps working, so they need
-        // two partitions.
+        // The end-of-run scenarios `Full` and `Down` impair one partition while another keeps
+        // working, so they need two partitions.
         let needs_two = matches!(self.layout.ending, Ending::Full | Ending::Down);
         let partitions = if self.layout.partitions > 0 && (needs_two || rng.percent(50)) {
             2
@@ -484,9 +485,10 @@ impl JobContext {
         }
         self.book.open().record_ledger_repartition(count);
         let queues = self.home_namespace_client().queues();
-        // Set `remap_keys` only while the queue still has fewer partitions than `count`. Setting it
-        // again afterwards would repartition the namespace's KV to match the ledger queue. The
-        // other workflow queues could then no longer use local KV keys.
+        // Set `remap_keys` only while the queue still has fewer partitions than `count`. Only
+        // queues with one particular partition count may use local KV keys. Setting it again
+        // afterwards would give that right to the ledger queue, and take it from the other workflow
+        // queues.
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;
             let raised = queues.repartition(LEDGER, count, 0, remap_keys).await;

@@ -1,7 +1,8 @@
 //! Reduces a failing simulation's faults to a small subset that still fails, by delta debugging
 //! (Zeller, Hildebrandt: "Simplifying and isolating failure-inducing input", 2002).
 
-/// Removes ever smaller groups of items from `kept`, as long as `fails` holds for the rest.
+/// Tries to remove groups of items from `kept`, in ever smaller groups. A removal stays only if the
+/// callback `fails` reports that the remaining items still cause the failure.
 pub(crate) fn shrink<T: Clone + PartialEq, E>(
     mut kept: Vec<T>,
     mut fails: impl FnMut(&[T]) -> Result<bool, E>,

@@ -34,7 +34,7 @@ impl Write for Line {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(()) // the guard does it once, at the end
+        Ok(()) // `Guard` flushes once, when it is dropped
     }
 }
 
@@ -49,8 +49,8 @@ impl Drop for Guard {
     }
 }
 
-/// Starts tracing: everything to standard output, or else only what `RUST_LOG` selects to standard
-/// error.
+/// Starts tracing. If `everything` is set, a detailed trace goes to standard output. Otherwise only
+/// the events that `RUST_LOG` selects are printed, to standard error.
 pub(crate) fn start(everything: bool) -> Guard {
     let builder = tracing_subscriber::fmt()
         .with_timer(SimulatedTime)

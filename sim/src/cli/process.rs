@@ -157,8 +157,8 @@ fn crash_summary(task: &Task, status: ExitStatus, output: &str) -> Summary {
     }
 }
 
-/// Runs tasks, `jobs` at a time, and passes each result to `wanted` in completion order. Starts no
-/// more tasks once `wanted` returns `false`.
+/// Runs tasks, `jobs` at a time, and passes each result to the callback `wanted` as its task ends.
+/// Starts no more tasks once the callback returns `false`.
 pub(super) fn run_all(
     tasks: impl Iterator<Item = Task>,
     jobs: usize,

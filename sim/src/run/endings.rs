@@ -1,6 +1,6 @@
 //! End-of-run scenarios. After the other faults are healed, one shard or partition fails while the
-//! clients keep working. Because no other fault is active, the checks can demand progress, and know
-//! exactly which data an operator has given up.
+//! clients keep working. No other fault is active, so the checks can demand progress. They also
+//! know exactly which data is lost when the operator repairs the shard.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -23,8 +23,8 @@ const FAILOVER: Duration = Duration::from_secs(3);
 const LOST: Duration = Duration::from_secs(1);
 /// Clients work for this long on the repaired shard.
 const AFTER_REPAIR: Duration = Duration::from_secs(2);
-/// The fault number used to stall a partition's consumers at the end of a run. No real fault has
-/// this number.
+/// A scenario may stall one partition's consumers. Stalls are recorded by fault number, so it uses
+/// this one, which no real fault has.
 const STALL: usize = usize::MAX;
 
 /// The shard of each partition of the first namespace.
@@ -78,7 +78,8 @@ impl Run {
     }
 
     /// Upgrades all nodes to the current format. Older formats confirm relayed messages for all
-    /// target partitions together. One impaired partition would then delay the others.
+    /// target partitions together, so one impaired partition would delay the messages to the
+    /// others.
     fn finish_the_upgrade(&mut self) -> Result<(), Stop> {
         let is_current = |run: &Self| {
             let replicas = run.world.replicas();
@@ -154,8 +155,8 @@ impl Run {
         })
     }
 
-    /// Destroys and repairs a data shard. Never picks the shard of a partitioned namespace's
-    /// partition 0, because the manual prescribes a different repair for that shard.
+    /// Destroys and repairs a data shard. Never picks a shard that stores partition 0 of a
+    /// partitioned namespace, because the manual prescribes a different repair for such a shard.
     fn lose_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let is_spared = |shard: u32| shard == 0 || placement.0.len() > 1 && shard == placement.0[0];
         let mut shards = self.world.shard_ids();
@@ -177,7 +178,7 @@ impl Run {
         self.operator.realign_partitions();
         self.await_operator()?;
         self.await_members()?;
-        self.watch_the_catalogue();
+        self.reset_catalogue_checks();
         self.book.open().end_data_loss();
         self.run_for(AFTER_REPAIR)?;
         Ok(true)

@@ -240,7 +240,7 @@ impl Run {
         if !self.plan.layout.needs_setup() {
             return Ok(());
         }
-        self.watch_the_catalogue();
+        self.reset_catalogue_checks();
         self.await_setup(Self::are_nodes_running)?;
         self.operator.set_up(Rng::new(self.seed, "setup"));
         self.await_setup(|run| {
@@ -250,7 +250,7 @@ impl Run {
         })
     }
 
-    fn watch_the_catalogue(&self) {
+    fn reset_catalogue_checks(&self) {
         let may_shrink = self.plan.kinds.contains(&Kind::Remove);
         self.checker.borrow_mut().catalogue = self
             .plan
@@ -475,7 +475,7 @@ fn sum(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Counts {
     sums
 }
 
-/// The events before `at`, and a few after it.
+/// The history events around the time `at`: most of them before it, and a few after it.
 fn excerpt(events: &[Event], at: Duration) -> &[Event] {
     let after = events.partition_point(|event| event.at <= at);
     let to = (after + SHOWN_EVENTS / 4).min(events.len());

@@ -57,7 +57,8 @@ pub(super) fn has_all_replicas(world: &World) -> bool {
     world.catalogue().layout.shards.iter().all(is_complete)
 }
 
-/// Whether each leader has confirmed its followers' digests, using the product's own comparison.
+/// Whether each leader has confirmed that its followers' state digests match its own. This relies
+/// on the comparison that Quorate itself runs.
 pub(super) fn are_digests_confirmed(world: &World) -> bool {
     by_shard(world).all(|replicas| {
         let Some(leader) = find_leader(&replicas) else {
@@ -74,8 +75,8 @@ pub(super) fn are_digests_confirmed(world: &World) -> bool {
     })
 }
 
-/// The outboxes that still hold messages for other partitions. Messages that wait for a missing
-/// queue count only if `lasts` is true for that queue.
+/// The outboxes that still hold messages for other partitions. An outbox that waits for a missing
+/// queue is included only if the predicate `lasts` returns `true` for the queue's name.
 pub(super) fn pending_outboxes(world: &World, lasts: impl Fn(&str) -> bool) -> Vec<Outbound> {
     let leaders =
         by_shard(world).filter_map(|replicas| Some(find_leader(&replicas)?.shard.clone()));

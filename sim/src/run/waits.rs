@@ -6,7 +6,7 @@ use super::{Run, Stop, settled};
 use crate::violation::{Sort, Violation};
 use crate::workload::flows;
 
-/// Deadline after healing for every recoverable node to serve.
+/// Once the faults are healed, every node that can recover must serve requests within this time.
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
 /// Deadline for all nodes to have applied the same entries, once the queues are drained.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
@@ -14,7 +14,8 @@ const SETTLE_MAX: Duration = Duration::from_secs(20);
 const SHARDS_SETTLE_MAX: Duration = Duration::from_secs(90);
 /// Deadline for the operator's jobs when no fault is active.
 const OPERATOR_MAX: Duration = Duration::from_secs(60);
-/// While any workflow is unfinished, another one must finish within this time.
+/// While workflows remain unfinished, at least one of them must finish in each period of this
+/// length.
 const FLOW_MAX: Duration = Duration::from_secs(20);
 /// How often to evaluate wait conditions that are expensive to compute.
 const EVALUATE_EVERY: Duration = Duration::from_millis(100);
@@ -65,6 +66,7 @@ impl Run {
         )
     }
 
+    /// Waits until the nodes are running and the membership of every shard has settled.
     pub(super) fn await_members(&mut self) -> Result<(), Stop> {
         let whole = "every running replica is a voter and no membership change is in progress";
         let has_members =
@@ -125,7 +127,8 @@ impl Run {
         Ok(())
     }
 
-    /// Runs until `overdue` returns no violations. On timeout, reports those that remain.
+    /// Runs until the callback `overdue` returns no violations. On timeout, reports the violations
+    /// that it still returns.
     pub(super) fn until_no_violations(
         &mut self,
         most: Duration,

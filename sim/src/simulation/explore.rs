@@ -18,8 +18,8 @@ use crate::shrink::shrink;
 
 /// The environment variable that gives a child process its seed.
 const SEED: &str = "QUORATE_SIM_SEED";
-/// The environment variable that names the file in which a child lists its injected faults and its
-/// kind of failure.
+/// The environment variable that names a child process's result file. The child writes the faults
+/// that it injected, and its kind of failure, to that file.
 const RESULT: &str = "QUORATE_SIM_RESULT";
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const SHOWN_LINES_MAX: usize = 100;
@@ -53,7 +53,7 @@ struct Running {
 struct Failed {
     seed: u64,
     output: String,
-    /// Identifies the bug, or `None` if the process died before reporting one.
+    /// Identifies the kind of failure. `None` if the process died before reporting a failure.
     kind: Option<String>,
     faults: Vec<String>,
 }
@@ -120,7 +120,7 @@ impl Explorer {
                     pause();
                 }
                 let same = running
-                    .failure(self.timeout)?
+                    .read_failure(self.timeout)?
                     .filter(|it| it.kind == failed.kind);
                 Ok::<_, io::Error>(same.map(|same| failed = same).is_some())
             })?;
@@ -161,7 +161,7 @@ impl Explorer {
                     true => {
                         failed = failed
                             .into_iter()
-                            .chain(one.failure(self.timeout)?)
+                            .chain(one.read_failure(self.timeout)?)
                             .min_by_key(|it| it.seed)
                     }
                     false => running.push(one),
@@ -209,7 +209,7 @@ impl Running {
         Ok(self.child.try_wait()?.is_some() || real_now() - self.began > timeout)
     }
 
-    fn failure(&mut self, timeout: Duration) -> io::Result<Option<Failed>> {
+    fn read_failure(&mut self, timeout: Duration) -> io::Result<Option<Failed>> {
         let status = self.child.try_wait()?;
         if status.is_some_and(|status| status.success()) {
             return Ok(None);

@@ -312,7 +312,7 @@ impl RunningSimulation {
     fn run_to_end(&self, world: &mut World, seed: u64) -> Result<(), Failure> {
         let ends: Ends = self.programs.iter().map(|_| Rc::default()).collect();
         for (id, end) in ends.iter().enumerate() {
-            self.assign(world, id, end);
+            self.start_program(world, id, end);
         }
         let mut faults = Faults::new(&self.plan);
         let mut kills = Rng::new(seed, "kills");
@@ -325,9 +325,9 @@ impl RunningSimulation {
                 faults.heal(world, &self.record.history);
                 healed = true;
             }
-            self.restart(world, now, &mut restarts, &ends);
+            self.restart_due(world, now, &mut restarts, &ends);
             if !healed && now.as_millis() % 1000 == 999 {
-                self.kill(world, now, &mut restarts, &ends, &mut kills);
+                self.kill_at_random(world, now, &mut restarts, &ends, &mut kills);
             }
             world.step().map_err(Failure::Panic)?;
             for (id, downtime) in self
@@ -349,7 +349,12 @@ impl RunningSimulation {
         }
     }
 
-    fn assign(&self, world: &mut World, id: usize, end: &Rc<RefCell<Option<ProgramResult>>>) {
+    fn start_program(
+        &self,
+        world: &mut World,
+        id: usize,
+        end: &Rc<RefCell<Option<ProgramResult>>>,
+    ) {
         let host = Rc::clone(&world.clients[id]);
         let rng = Rc::new(RefCell::new(host.rng()));
         let name = self.programs[id].name.as_str().into();
@@ -377,7 +382,7 @@ impl RunningSimulation {
         world.start_client(id);
     }
 
-    fn kill(
+    fn kill_at_random(
         &self,
         world: &mut World,
         now: Duration,
@@ -404,14 +409,14 @@ impl RunningSimulation {
         }
     }
 
-    fn restart(&self, world: &mut World, now: Duration, restarts: &mut Restarts, ends: &Ends) {
+    fn restart_due(&self, world: &mut World, now: Duration, restarts: &mut Restarts, ends: &Ends) {
         let (due, later): (Restarts, Restarts) = restarts.iter().partition(|(at, _)| *at <= now);
         *restarts = later;
         for (_, id) in due {
             self.record
                 .history
                 .note(format!("{}: restarted", self.programs[id].name));
-            self.assign(world, id, &ends[id]);
+            self.start_program(world, id, &ends[id]);
         }
     }
 

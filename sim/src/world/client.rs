@@ -29,7 +29,7 @@ pub(crate) fn token_of(user: &str) -> quorate_client::Token {
     quorate_client::Token::new(user, [7; 32])
 }
 
-/// A client's host. What runs on it is given by [`ClientHost::assign`].
+/// A host that runs a client process. [`ClientHost::assign`] sets what the process does.
 pub(crate) struct ClientHost {
     id: usize,
     nodes: usize,
@@ -158,7 +158,8 @@ impl ClientHost {
         )
     }
 
-    /// A factory of client builders that know all nodes, for a gateway on this host.
+    /// Returns a function that creates client builders, for use by a gateway on this host. Each
+    /// builder has the addresses of all nodes.
     pub(crate) fn builders(
         &self,
     ) -> impl Fn() -> quorate_client::ClientBuilder + Send + Sync + use<> {

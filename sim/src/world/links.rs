@@ -139,7 +139,7 @@ impl AsyncWrite for Gated {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         if self.gate.is_closed() {
-            return Poll::Pending; // its process is gone at the end of the tick
+            return Poll::Pending; // the dead process is dropped at the end of the tick
         }
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

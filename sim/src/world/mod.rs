@@ -48,7 +48,8 @@ pub(crate) const DISK_RESERVE_BYTES: u64 = 16 << 20;
 pub(crate) struct WorldOptions {
     pub(crate) seed: u64,
     pub(crate) nodes: usize,
-    /// If set, the nodes beyond this many join as data nodes, and each two nodes share a zone.
+    /// If set, only this many nodes are members of shard 0, and the others join as data nodes. The
+    /// nodes then also have zones, with two nodes in each.
     pub(crate) voters_max: Option<usize>,
     /// Whether data nodes replace the members of shard 0 that are lost.
     pub(crate) keeps_voters: bool,
@@ -63,7 +64,7 @@ pub(crate) struct WorldOptions {
     pub(crate) disk_reserve_bytes: u64,
     /// Nodes with thin-provisioned disks: see [`crate::disk::Space`].
     pub(crate) thin_disks: Vec<usize>,
-    /// A node's admission budget for unanswered requests.
+    /// A node's memory limit for unanswered requests, in bytes.
     pub(crate) unanswered_bytes_max: u64,
     /// Whether nodes set aside unusable data and rejoin as new members.
     pub(crate) rejoin: bool,

@@ -92,12 +92,12 @@ impl Net {
     /// Cuts the link from one host to another, which loses the messages in flight. Each cut needs
     /// its own [`Net::heal`].
     pub(crate) fn cut(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
-        self.change(sim, from, to, |link| *link.cut(from, to) += 1);
+        self.change(sim, from, to, |link| *link.cut_count_mut(from, to) += 1);
     }
 
     /// Undoes one cut.
     pub(crate) fn heal(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
-        self.change(sim, from, to, |link| *link.cut(from, to) -= 1);
+        self.change(sim, from, to, |link| *link.cut_count_mut(from, to) -= 1);
     }
 
     /// Makes connection attempts from one host to another fail with a refusal instead of silence.
@@ -174,6 +174,7 @@ impl Net {
             && between_nodes.map(|(_, link)| link).all(Link::is_fault_free)
     }
 
+    /// Updates the faults of the link between two hosts, and applies the result to Turmoil.
     fn change(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
@@ -198,8 +199,8 @@ impl Net {
         let off = self.off[a] || self.off[b];
         let there = link.cut_forward > 0 || off;
         let back = link.cut_back > 0 || off;
-        // Note a side effect in Turmoil: both `hold` and `release` also end any random link failure
-        // that is still active.
+        // In Turmoil, `hold` and `release` have a side effect: both also end any random link
+        // failure that is still active.
         if link.held > 0 {
             sim.hold(first, second);
         } else {
@@ -236,7 +237,7 @@ impl Net {
 }
 
 impl Link {
-    fn cut(&mut self, from: usize, to: usize) -> &mut u32 {
+    fn cut_count_mut(&mut self, from: usize, to: usize) -> &mut u32 {
         if from < to {
             &mut self.cut_forward
         } else {

@@ -75,7 +75,7 @@ pub(crate) struct NodeHost {
     stop: RefCell<Rc<Notify>>,
     orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
     reach: Arc<Reach>,
-    /// The other members in this process's `--bootstrap`, with their ports.
+    /// The other members that this process's `--bootstrap` option lists, each with its peer port.
     listed: RefCell<Vec<(usize, u16)>>,
 }
 
@@ -313,7 +313,7 @@ impl NodeHost {
             return Some(medium.borrow().power_loss().unwrap_or(Loss::Torn));
         }
         // After a storage failure, some pages look written but are not durable. Only a power loss
-        // exposes those pages, so cut the power half of the time.
+        // reveals that, so cut the power half of the time.
         let from_store_error = self.fatal.lock().is_some();
         let after_failure = || match from_store_error && self.rng.borrow_mut().percent(50) {
             true => Loss::Unsynced,
@@ -401,7 +401,7 @@ impl NodeHost {
         }
         node.shutdown().await;
         if quorate_storage::left_out::is_demoted(&config.data_dir) {
-            return Ok(()); // it starts again as a data node
+            return Ok(()); // the node was demoted, and restarts as a data node
         }
         if ended
             .as_ref()

@@ -53,7 +53,8 @@ pub fn tests() -> Vec<Trial> {
             move || sim_ok(&more),
         ));
     }
-    // Six consecutive seeds cover every combination of using exchanges and running an upgrade.
+    // The seed decides whether a run uses exchanges and whether it runs an upgrade. Six consecutive
+    // seeds cover every combination.
     for seed in 0..6 {
         let args = format!("run --seed {seed} --seconds 20");
         tests.push(test(

@@ -100,8 +100,8 @@ fn run_unanswered_request_scenario(dir: &Path) -> Result<String, String> {
     }
 }
 
-/// Runs the divergence scenario. `how` says which node diverges, and whether digest comparison is
-/// disabled.
+/// Runs the divergence scenario. The words in `how` say which node diverges, and whether the
+/// comparison of state digests is disabled.
 fn run_divergence_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let leads = how.contains(&"leader");
     let planted = how.contains(&"planted");
@@ -116,7 +116,8 @@ fn run_divergence_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     }
 }
 
-/// Runs a disk fault scenario. `how` names the fault, and says whether its handling is disabled.
+/// Runs a disk fault scenario. The words in `how` name the fault, and say whether Quorate's
+/// handling of it is disabled.
 fn run_disk_fault_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let ill = how
         .first()
@@ -128,8 +129,8 @@ fn run_disk_fault_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     )
 }
 
-/// Runs a scenario in which a follower is low on disk space. `how` selects the variant, and may
-/// disable the safeguard.
+/// Runs a scenario in which a follower is low on disk space. The words in `how` select the variant,
+/// and may disable the protection that keeps replication from filling that disk.
 fn run_low_space_follower_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let spared = match how.first().copied() {
         Some("during-catch-up") => Spared::Behind,
@@ -151,8 +152,8 @@ fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<Str
     }
 }
 
-/// Runs the segment reuse scenario. `how` says which other write is lost, and whether the safeguard
-/// is disabled.
+/// Runs the scenario in which the first write to a reused log segment is lost. The words in `how`
+/// say which other write is lost, and whether the log's detection of the loss is disabled.
 fn run_segment_reuse_scenario(how: &[&str], dir: &Path) -> Result<String, String> {
     let lost = if how.contains(&"without-erase") {
         Lost::Erase

@@ -112,8 +112,8 @@ fn damage(dir: &Path, change: impl FnOnce(&mut [u8])) {
     fs::write(&file, bytes).expect("it can be written");
 }
 
-/// Opens the log, appends each record as a batch, and crashes. Returns the records that were there
-/// before.
+/// Opens the log, appends each record as a batch, and crashes. Returns the records that the log
+/// held when it was opened.
 fn open_and_append(dir: &Path, appends: &[Record]) -> Result<Vec<Record>, Error> {
     let dir = DataDir::open(dir)?;
     if dir.identity().is_none() {
