@@ -160,8 +160,8 @@ fn apply_entry<S: Store>(
     })
 }
 
-/// Performs the writes that the Raft entry's commands have buffered, then the background work that
-/// those commands caused.
+/// Ends the command phase of a Raft entry: performs the buffered writes, then the background work
+/// that the commands caused.
 fn finish_commands<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     deferred::write(tx)?;
     ops::forward(tx)?;
@@ -189,8 +189,8 @@ fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     })
 }
 
-/// Whether the calling user is unchanged since the command was authorized, judged by the revision
-/// of the user's record.
+/// Whether the calling user's record still has the revision against which the command was
+/// authorized.
 fn is_caller_unchanged<S: Store>(
     tx: &mut Tx<'_, S>,
     caller: Option<Caller>,

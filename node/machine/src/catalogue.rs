@@ -127,9 +127,9 @@ impl Catalogue {
         all
     }
 
-    /// The records in which a shard's `copy` differs from this catalogue. Transfers of a deleted
-    /// user's exchanges and bindings come first. That way, every exchange and binding has an owner
-    /// even while a sync is only partly applied.
+    /// The records in which a shard's `copy` differs from this catalogue. The records that pass a
+    /// deleted user's exchanges and bindings to another user come first. That way, every exchange
+    /// and binding has an owner even while a sync is only partly applied.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {
             copy.heirs

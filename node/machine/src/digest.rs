@@ -3,8 +3,8 @@
 //!
 //! The digest is the sum, modulo 2^128, of the xxh3-128 of every row. A sum does not depend on
 //! write order, and a row is removed by subtracting its hash. The digest's own row is excluded. So
-//! are message bodies: hashing them again would cost as much as storing them, and each chunk row
-//! already holds its body's hash.
+//! are message bodies, because hashing them again would cost as much as storing them. They are
+//! still covered: the row of each chunk (stored batch) holds the hash of its bodies.
 
 use std::cell::{Cell, RefCell};
 
@@ -26,17 +26,17 @@ pub(crate) struct Digested<'a, S> {
     /// Caches the most recently read chunks (stored message batches), newest last. Their rows are
     /// long, and are often read repeatedly, such as once per message.
     memos: RefCell<Vec<Memo>>,
-    /// Caches whether the table of pending garbage collection is empty. The table is searched once
-    /// for each kind of pending work, and is usually empty, so the cache saves those searches.
-    /// `None` until the first lookup.
+    /// Caches whether the table of pending garbage collection is empty. It usually is, and the
+    /// cache then saves one search of the table for each kind of pending work. `None` until the
+    /// first lookup.
     garbage_empty: Cell<Option<bool>>,
     /// The digest as of [`Digested::begin`]. Set only while writes can be rolled back.
     sum_before: Option<u128>,
     undo: Undo,
 }
 
-/// Whether each write checks the old value that its caller passes against the stored value. Too
-/// expensive for production.
+/// Callers pass a row's old value to a write, to save a read. If this is set, each write verifies
+/// that value against the store, which is too expensive for production.
 const CHECKS_WRITES: bool = crate::CHECKS;
 
 /// The initial size of the buffer in which rows are hashed: enough for most rows.
@@ -173,7 +173,7 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Sets a row that is known to be absent.
     pub(crate) fn insert(&mut self, key: &Key, value: Bytes) -> Result<(), StoreError> {
-        // Read errors are left for the store to report.
+        // Ignore a read error in this optional check. The store reports its failures itself.
         if CHECKS_WRITES && matches!(self.store.get_for_check(key), Ok(Some(_))) {
             return Err(corruption_error("already exists", key));
         }

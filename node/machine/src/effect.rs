@@ -79,9 +79,9 @@ pub enum Effect {
         /// [`key_hash`] of the key.
         key: u64,
     },
-    /// Wake the watchers of a message or a workflow run. A message causes this when it finishes, is
-    /// parked or reports progress, if its subscription keeps statuses. A run causes this when it
-    /// finishes, is parked, or is sent a journal entry such as a signal.
+    /// Wake the watchers of a message or a workflow run. For a message in a subscription that keeps
+    /// statuses: it finished, was parked or has new progress. For a run: it finished, was parked,
+    /// or was sent a journal entry such as a signal.
     StatusChanged {
         /// [`id_hash`] or [`journal_hash`] of the message's id.
         id: u64,
@@ -94,6 +94,6 @@ pub enum Effect {
     /// An outbox to another partition has changed, so the leader may have batches to relay.
     InTransit,
     /// A shard split has moved namespaces out of this shard or into it, or an existing queue was
-    /// partitioned. Requests may now belong elsewhere.
+    /// partitioned. Some requests may now have to go to another shard or partition.
     Moved,
 }

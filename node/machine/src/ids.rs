@@ -1,5 +1,6 @@
 //! Message ids, used for deduplication. An id is unique in a queue until every subscription has
-//! finished with the message, and in a workflow for as long as its run is kept.
+//! finished with the message. In a workflow's queue, it stays unique for as long as the run is
+//! kept.
 //!
 //! An id points to the last message that used it, until that message is deleted. Whether the
 //! message is still in the queue is checked at lookup, so completing a message needs no index
@@ -92,8 +93,9 @@ fn find<S: Store>(
     }
 }
 
-/// Whether some subscription has not finished the message. `gone` caches the positions of a batch
-/// that all subscriptions have finished, so that the batch's other messages need no check.
+/// Whether some subscription has not finished the message. If all subscriptions have finished the
+/// message's whole batch, stores the batch's positions in `gone`. The caller can then skip this
+/// check for the batch's other messages.
 fn is_in_queue<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

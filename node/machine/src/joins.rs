@@ -39,8 +39,8 @@ pub(crate) enum Joining {
     /// checked when the fan-in or event began.
     Exempt,
     /// The message of a signalled event is exempt from the byte quota and the queue's length
-    /// limits. It replaces the delayed message that serves as the event's timer. Without the
-    /// exemption, a queue full of timers could accept no signal.
+    /// limits. The message takes the place of the delayed message that served as the event's timer.
+    /// Without the exemption, a queue full of timers could accept no signal.
     Replacing,
 }
 
@@ -48,7 +48,8 @@ impl Joining {
     pub(crate) fn of(parcel: &Parcel) -> Self {
         match parcel.is_join {
             false => Self::No,
-            // The message may exceed `KEPT_MESSAGE_BYTES_MAX`, because headers were added to it,
+            // Only a message of bounded size is exempt. The bound is above
+            // `KEPT_MESSAGE_BYTES_MAX`, to allow for the headers that were added to the message,
             // including the event's payload.
             true if parcel.messages.len() <= KEPT_MESSAGE_BYTES_MAX + 2 * EVENT_BYTES_MAX => {
                 Self::Exempt
@@ -85,9 +86,9 @@ pub(crate) enum Record {
     /// A wait for an event. A delayed message in this partition serves as the timer for its
     /// timeout.
     Waiting(Continuation),
-    /// A wait for an event, without the delayed message that usually serves as its timer. Either
-    /// the queue refused the timer message, or that message belongs to another partition and would
-    /// have counted against this partition's limits.
+    /// A wait for an event, without the delayed message that usually serves as its timer. There are
+    /// two causes: the queue refused the timer, or the wait publishes to another partition and a
+    /// timer would have counted against this partition's limits.
     WaitingWithoutTimer(Continuation),
     /// The event was signalled before anyone waited for it.
     Early(String),
@@ -120,9 +121,9 @@ pub(crate) struct Continuation {
     /// delayed message, which becomes due by itself.
     #[serde(default)]
     pub(crate) due_ms: u64,
-    /// The partition that stores the state of the fan-in or event, as `namespace@partition`. A
-    /// timeout is handled without a command that would name the partition, so the name is stored
-    /// here.
+    /// The partition that stores the state of the fan-in or event, as `namespace@partition`. The
+    /// name is stored because a timeout needs it, and is triggered by a timer instead of by a
+    /// command that names the partition.
     #[serde(default)]
     pub(crate) namespace: String,
     /// The id and purge count ([`epoch`]) that the target queue had when the wait began. `None` if
@@ -131,8 +132,8 @@ pub(crate) struct Continuation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
     /// The position of the delayed message that serves as the timer of a wait for an event. The
-    /// timer cannot be found by its message id, because a late message of the previous wait may
-    /// take over that id.
+    /// message id cannot identify the timer, because the previous wait for this event used the same
+    /// id, and its message may arrive late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timer: Option<u64>,
     /// When the wait for the event was cancelled. Only set if the wait has no delayed message as
@@ -260,9 +261,9 @@ impl Record {
             )
     }
 
-    /// Whether this fan-in or event is kept when one transaction both deletes its key and reports a
-    /// finished child or a signal for it. If a timed-out fan-in were deleted, its late children
-    /// would start a new one.
+    /// One transaction may both delete a fan-in's or event's key and report a finished child or a
+    /// signal for it. Returns whether the record is kept in that case. A timed-out fan-in is kept
+    /// too, or its late children would start a new fan-in.
     pub(crate) fn survives_deletion(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
@@ -289,14 +290,14 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
             .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// A hash of a queue name and a message key, or `None` if the key is empty. While a `Join` waits to
-/// be relayed, it is indexed by this hash, computed for the message that it will publish.
+/// A hash of a queue name and a message key, or `None` if the key is empty. A `Join` that waits to
+/// be relayed is indexed by this hash of the message that it will publish.
 pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
     (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
 
-/// A hash of a fan-in's or event's name, by which `Join`s that wait to be relayed are indexed. The
-/// two low bits distinguish this hash from the others in the same index.
+/// A hash of a fan-in's or event's name. A `Join` that waits to be relayed is indexed by this hash.
+/// The two low bits distinguish it from the other kinds of hash in the same index.
 pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
     lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
 }
@@ -314,8 +315,9 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 
 /// Reads the fan-in or event record under a KV key.
 ///
-/// Any user with a grant on the key can write the record. Fields that cause a publish without a
-/// further permission check are therefore trusted only if the state machine wrote them.
+/// Any user with a grant on the key can write the record. Some of its fields cause a publish
+/// without a further permission check. Those fields are therefore trusted only if the state machine
+/// wrote the record.
 pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<Found, StoreError> {
     let Some(value) = row::get::<Value>(rows, &key::kv(namespace, name))? else {
         return Ok(Found::Nothing);

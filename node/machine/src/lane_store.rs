@@ -1,9 +1,10 @@
 //! Reads and writes lanes: the state of each message key in a subscription with order `key`.
 //!
-//! Since version 4, lanes share pages, which an entry reads and writes once. A page covers the
-//! hashes above the previous page's upper bound, up to its own bound. Earlier versions give each
-//! lane its own row; such a lane moves into a page when it next changes. A leader may propose an
-//! entry of an older version after a newer one, so every version reads both layouts.
+//! Since version 4, lanes share pages, which an entry reads and writes once. Each page covers a
+//! range of key hashes: from just above the previous page's upper bound to its own upper bound.
+//! Earlier versions give each lane its own row; such a lane moves into a page when it next changes.
+//! A leader may propose an entry of an older version after a newer one, so every version reads both
+//! layouts.
 
 use std::collections::BTreeMap;
 
@@ -119,8 +120,8 @@ impl LaneStore {
                 page.changes.push((id.lane, new));
             }
         }
-        // Write the pages in reverse order, so that a page is merged only into one that is already
-        // final.
+        // A small page may be merged into the next page. Write the pages in reverse order, so that
+        // the next page is already final by then.
         let mut changed = self
             .pages
             .into_iter()

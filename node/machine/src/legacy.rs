@@ -110,8 +110,8 @@ fn upgrade_subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: 
         dropped,
         ..Counts::default()
     };
-    // Set `max_deaths` to its default. Some programs create their queues at every start, which is
-    // refused unless the stored settings equal the requested ones.
+    // Set `max_deaths` to its default. Some programs create their queues again at every start, and
+    // that request is refused unless the stored settings equal the requested ones.
     sub.settings.max_deaths = DEATHS_DEFAULT;
     sub.seat = id.sub;
     sub.paused_ms = if sub.paused { now_ms } else { 0 };

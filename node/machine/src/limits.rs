@@ -28,9 +28,9 @@ pub const ENTRY_WEIGHT: u64 = 24_576;
 pub const COMMAND_ROWS_MAX: u64 = 16_384;
 
 /// The maximum messages in one chunk (stored batch) if each message needs index rows, such as for
-/// its id, its expiry or latest-per-key retention. One Raft entry must be able to delete the chunk
-/// with all those rows. Storing this many messages also uses up an entry's work budget. For a
-/// longer batch, ticks therefore do the follow-up work for the remaining messages.
+/// its id, its expiry or latest-per-key retention. The limit lets one Raft entry delete the chunk
+/// with all those rows. Storing this many messages also uses up an entry's work budget, so if a
+/// publish has more, ticks do the follow-up work for the rest.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
 /// The maximum messages in a chunk (stored batch) that combines several publishes of one Raft
@@ -52,8 +52,8 @@ pub const TRACE_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// bytes.
 pub const LONG_ROW_BYTES: usize = 4096;
 
-/// A workflow run without unread signals accepts one signal of up to this size, even if that
-/// exceeds the byte quota.
+/// Even if the namespace is at its byte quota, a workflow run that has no unread signal accepts one
+/// signal of up to this size.
 pub const SIGNAL_RESERVE_BYTES: u64 = 4096;
 
 /// Once a Raft entry has copied this many bytes of a namespace's workflow inputs into journals, it
@@ -86,7 +86,7 @@ pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
 /// The maximum message copies that exchanges may make from one batch.
 pub const ROUTED_COPIES_MAX: u64 = 8 * COMMAND_ROWS_MAX;
 /// The estimated cost, in rows, of storing a routed message in one queue. It decides how many
-/// queues of a fan-out get the message in the Raft entry that routes it.
+/// target queues get the message at once. The others get it in later Raft entries.
 pub const ROWS_PER_COPY: u64 = 16;
 /// A body of at least this size is stored only once if it reaches several queues.
 pub const SHARED_BYTES_MIN: usize = 16 * 1024;
@@ -178,8 +178,8 @@ pub const APPEND_MESSAGES_MAX: usize = 65_536;
 pub const APPEND_INDEXED_MESSAGES_MAX: usize = 10_000;
 /// Bytes charged to the quota for a producer's state in a partition.
 pub const APPENDER_BYTES: u64 = 256;
-/// A namespace at its byte quota can still begin Kafka transactions while the state of its
-/// producers takes less than this.
+/// A namespace at its byte quota can still begin Kafka transactions, as long as the stored state of
+/// its Kafka producers is smaller than this.
 pub const APPENDERS_RESERVE_BYTES: u64 = 256 * APPENDER_BYTES;
 /// Bytes of failure reasons and progress reports that a namespace may store even when it is at its
 /// byte quota.
@@ -190,16 +190,16 @@ pub const KV_RESERVE_KEYS: u64 = 16_384;
 /// The number of bytes by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
 /// quota.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
-/// When a namespace is near its byte quota, a new Kafka record is exempt from log compaction for at
-/// most this long.
+/// Log compaction leaves new Kafka records alone for a grace period. Near the namespace's byte
+/// quota, that period is at most this long.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
-/// Forwarded copies of a compacted log's messages may exceed the byte quota by this much, plus the
-/// bytes that compaction is about to free.
+/// When a compacted log's messages are forwarded to another queue, the copies may exceed the byte
+/// quota. The allowance is this many bytes, plus the bytes that compaction is about to free.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much a batch of tombstones for a compacted log may exceed the byte quota.
 pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
 /// By how much one queue may exceed the byte quota to accept messages of fan-ins and events from
-/// other partitions. Beyond it, they wait to be relayed.
+/// other partitions. Further such messages wait to be relayed.
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new log queue starts above all earlier offsets, and not at
 /// offset 0. Clients may still remember offsets from before the loss.
@@ -217,8 +217,8 @@ pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 /// The round-robin placement of messages without a key skips a partition if relaying to that
 /// partition has made no progress for this long.
 pub const STALLED_OUTBOX_MS: u64 = 1000;
-/// The maximum relayed batches in one query that asks whether they have reached their final
-/// partitions.
+/// A source partition can query whether its relayed batches have reached their final partitions.
+/// This is the maximum number of batches in one such query.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
 /// A wait for an event uses a delayed copy of its message as a timer. If the message belongs to
 /// another partition, the copy must not be delivered here, so it is delayed by this much beyond the
@@ -227,13 +227,14 @@ pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
 /// How long an event's timeout is postponed if its timer, a delayed message, cannot be cancelled
 /// yet. That happens while some subscription has not scanned the message.
 pub const JOIN_RETRY_MS: u64 = 20;
-/// A queue may hold delayed messages that only serve as event timers for other partitions. They are
-/// removed before the queue gets limits, or they would displace its own messages. One attempt
-/// removes at most this many, divided by the number of subscriptions.
+/// A queue may hold delayed messages that only serve as event timers for other partitions. These
+/// timers are removed before a length or retention limit is set, because they would displace the
+/// queue's own messages. One attempt removes at most this many, divided by the number of
+/// subscriptions.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
-/// A new subscription that starts at `latest` must not miss the messages that are published while
-/// its definition is relayed to a partition. If the relay takes longer than this, that partition
-/// starts the subscription at the time of its creation instead.
+/// A new subscription takes time to be relayed to a partition. If it starts at `latest`, it must
+/// not miss the messages published in the meantime. So if the relay takes longer than this, the
+/// partition starts the subscription at its creation time instead of at the end of the queue.
 pub const DEFINITION_LATE_MS: u64 = 1000;
 
 /// The highest configurable limit on the entries of a workflow run's journal.
@@ -252,7 +253,7 @@ pub const STEPS_RESERVE_BYTES: u64 = 16 << 20;
 /// Rows that a Raft entry may touch to deliver the outcomes of workflow steps and to clean up
 /// journals, even if its work budget is spent.
 pub const WORKFLOW_ROWS_MIN: u64 = 1024;
-/// The maximum parked workflow runs that a background discard ends at a time. The limit is small
+/// The maximum parked workflow runs that a background job discards at a time. The limit is small
 /// because ending a run may copy the run's input into its journal.
 pub const RUNS_DISCARDED_MAX: u64 = 8;
 /// The maximum rows in one `Import` command of a shard split.

@@ -1,7 +1,7 @@
 //! Stores dead letters and other message copies that cannot be published yet. They wait in order,
 //! in one outbox per source queue and target.
 //!
-//! A pending copy refers to the body of its original instead of duplicating it. A pin (reference
+//! A waiting copy refers to the original message's body instead of duplicating it. A pin (reference
 //! count) keeps that body after its chunk is deleted. `ops/routing/retry_copies.rs` empties the
 //! outboxes.
 
@@ -19,8 +19,8 @@ use crate::tables::{Blocked, Key, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// Whether earlier copies from the same queue to the same target are blocked in an outbox, so that
-/// the copies in `of` must wait behind them.
+/// Whether the source queue and target of the copies in `of` already have an outbox. If so, earlier
+/// copies are blocked there, and the new ones must wait behind them.
 pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, StoreError> {
     Ok(tx.rows.get(&key::outbox(of))?.is_some())
 }

@@ -21,7 +21,8 @@ use crate::tx::Tx;
 use crate::versions::{JOINS, OUTBOXES, OWNERS};
 
 /// A deleted user's exchanges and bindings pass to the user who deleted the account, who may be
-/// deleted in turn. This is the longest such chain that is followed. A longer one has no heir.
+/// deleted in turn. This is the longest such chain that is followed. After a longer chain, nobody
+/// inherits them.
 const HEIRS_MAX: usize = 16;
 
 /// The owner to record for a forward rule, route, exchange or binding that the current command
@@ -39,8 +40,8 @@ pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner
     })
 }
 
-/// The current command's user as an owner, like [`current`], plus the earlier owners that still
-/// exist.
+/// The owners to record when an object is declared again: the current command's user, as in
+/// [`current`], plus the users in `before` that still exist.
 pub(crate) fn with_earlier_owners<S: Store>(
     tx: &Tx<'_, S>,
     namespace: &str,
@@ -75,12 +76,12 @@ pub(crate) fn user(rows: &impl Read, id: u64) -> Result<Option<(String, row::Use
     Ok(row::get(rows, &key::user(valid))?.map(|user| (name, user)))
 }
 
-/// Caches the grants of the users who own forward rules, routes and bindings. By default a deleted
-/// user has none.
+/// Caches the grants of the users who own forward rules, routes and bindings. By default, a deleted
+/// user has no grants.
 #[derive(Default)]
 pub(crate) struct Owners {
-    /// Each user's lists of grants, by user id. A deleted user can have two lists: its own, and
-    /// that of the user who inherited from it. Every list must permit a request.
+    /// Each user's lists of grants, by user id. A deleted user can have two lists: its own last
+    /// grants, and the grants of the user who deleted it. A request must be permitted by both.
     known: BTreeMap<u64, Vec<Vec<Grant>>>,
     /// If set, a deleted owner's permissions pass to the user who deleted the account, and a
     /// binding's owner needs a grant on its target.
@@ -112,8 +113,9 @@ impl Owners {
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
         let is_topic = self.has_topic_grants && row.binding.source == topics::EXCHANGE;
-        // For the queue of an MQTT shared subscription, `consume` is enough. If members needed the
-        // `publish` permission on that queue, they could use it to forge messages.
+        // Binding normally needs `publish` or `manage` on the target. For the queue of an MQTT
+        // shared subscription, `consume` is enough. Otherwise its subscribers would need `publish`
+        // on that queue, and could use it to forge messages.
         let is_group =
             is_topic && (row.binding.target).starts_with(topics::MQTT_SHARED_QUEUE_PREFIX);
         let topic = Subject::Topic(&row.binding.key);
@@ -178,8 +180,8 @@ impl Owners {
 }
 
 /// A user's grants. If `inherits` is set, a deleted user keeps its last grants, limited to those of
-/// its heir. The heir is the user who deleted the account or, if that user is deleted too, that
-/// user's heir.
+/// its heir. The heir is the user who deleted the account. If the heir is deleted too, the heir's
+/// heir is used, and so on.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);

@@ -1,8 +1,9 @@
 //! Rejects failing commands on the leader without a log entry.
 //!
-//! A refusal changes nothing, so it need not be ordered in the log. It only has to be valid in a
-//! state that includes every write acknowledged before the request; the caller ensures that. A
-//! request is prechecked only if it is large, or if clients retry it in a loop when it is refused.
+//! A refusal changes nothing, so it need not be ordered in the log. It only has to be correct for a
+//! state that includes every write acknowledged before the request. The caller must pass such a
+//! state. A request is prechecked only if it is large, or if clients retry it in a loop when it is
+//! refused.
 
 use crate::command::{Publish, PublishTo, Transact};
 use crate::error::Stop;
@@ -87,7 +88,8 @@ pub(crate) fn check_transact(store: &impl Read, command: &Transact) -> Result<()
     let is_known =
         row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
     // Skip the checks for a retry of a committed transaction. Also skip them in partitions other
-    // than 0, where an unknown queue is no error: its messages are relayed.
+    // than 0, where an unknown queue is no error because messages for it are relayed to partition
+    // 0.
     if is_known
         || matches!(
             quorate_terms::partitions::split(&command.namespace),
@@ -123,8 +125,8 @@ fn may_be_relayed(partitions: u32) -> bool {
     partitions > 0
 }
 
-/// Refuses messages that exceed a quota or limit. Skips batches with message ids, because their
-/// messages may be duplicates, which need no capacity.
+/// Refuses messages that exceed a quota or limit. Skips batches with message ids: they may turn out
+/// to be duplicates, and duplicates are not stored.
 fn check_capacity(
     store: &impl Read,
     id: QueueId,

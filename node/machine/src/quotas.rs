@@ -66,8 +66,8 @@ pub(crate) fn check_stored<S: Store>(
 
 /// By how much a transaction may exceed the byte quota, so that workers can drain a namespace that
 /// is over the quota. The transaction must acknowledge at least one message for each message,
-/// fan-in or event that it adds. Fan-ins and events count because each can later add a message
-/// without a quota check.
+/// fan-in or event that it adds. Fan-ins and events are counted like messages, because each can
+/// later add a message without a quota check.
 pub(crate) fn draining_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -84,8 +84,8 @@ pub(crate) fn draining_allowance<S: Store>(
     };
     // A fan-in or event can add a message without a quota check. The next transaction can
     // acknowledge that message and store its bytes in the KV, so repeating this would keep growing
-    // the namespace. Once the data other than messages fills the quota by itself, a transaction
-    // with fan-ins or events therefore gets no allowance.
+    // the namespace. To stop that, a transaction with fan-ins or events gets no allowance once
+    // lasting data, such as the KV, fills the quota by itself.
     let lasting = stored
         .saturating_sub(counts.bytes)
         .saturating_sub(counts.pinned_bytes)

@@ -134,8 +134,8 @@ pub enum Refusal {
          permission; restore the permission, or remove the binding or route"
     )]
     Stopped(String),
-    /// An outage may be delaying an earlier change to the same fan-in or event, and the request
-    /// could overtake that change.
+    /// A shard is down, and may hold an earlier change to the same fan-in or event. The request is
+    /// refused so that it cannot overtake that change.
     #[error(
         "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
     )]
@@ -468,8 +468,8 @@ pub enum Found {
         "the lease of the message at position {0} is not current: it expired, was revoked, or was settled"
     )]
     NotHeld(u64),
-    /// The message at this position is not parked itself. It may be held behind a parked message
-    /// with the same key.
+    /// The message at this position is not parked. This includes a message that is only held behind
+    /// a parked message with the same key.
     #[error(
         "the message at position {0} is not parked: it was redriven or discarded, or never was"
     )]

@@ -262,8 +262,8 @@ pub struct Placed {
     /// The positions of the batch's messages, in order.
     #[prost(message, repeated, tag = "2")]
     pub positions: Vec<PositionRun>,
-    /// The index of the batch in the transaction, from 0. The messages of its fan-ins and events
-    /// are numbered after its batches.
+    /// The index of the batch in the transaction, from 0. For a message that a fan-in or event
+    /// published: the number of batches plus the index of the `Join`.
     #[prost(uint32, tag = "3")]
     pub nth: u32,
 }
@@ -292,8 +292,8 @@ pub struct Settled {
     /// The messages that were to be requeued, but were parked, discarded or expired instead.
     pub left: Vec<Left>,
     /// The leases that were revoked because an earlier message was requeued. The consumer also gets
-    /// a separate notice for each. Listing them here tells the consumer that no such notice is
-    /// still outstanding.
+    /// a separate notice for each. This list lets the consumer learn of them with the reply,
+    /// without waiting for those notices.
     pub revoked: Vec<Lease>,
 }
 

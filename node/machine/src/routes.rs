@@ -119,8 +119,8 @@ pub(crate) struct Matched {
 }
 
 impl Matched {
-    /// Returns the matching queues. If the owner of a matching route lacks permission, the call
-    /// fails when `refuses` is set. Otherwise that route is skipped.
+    /// Returns the matching queues. A matching route is stopped if its owner lacks permission. If
+    /// `refuses` is set, such a route makes the call fail. Otherwise the route is skipped.
     pub(crate) fn unless_stopped(
         self,
         refuses: bool,

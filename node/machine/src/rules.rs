@@ -70,7 +70,7 @@ pub(crate) fn check_named_queue_schemas<S: Store>(
     if !command.validated.is_empty() {
         tx.namespace(namespace)?.has_rules = true;
     }
-    if command.publish.is_empty() && command.joins.is_empty() || !has_rules(tx, namespace)? {
+    if command.publish.is_empty() && command.joins.is_empty() || !may_have_schemas(tx, namespace)? {
         return Ok(());
     }
     let published = command.publish.iter().map(|it| &it.queue);
@@ -93,11 +93,11 @@ pub(crate) fn check_routed_schema<S: Store>(
     name: &str,
     indexes: impl IntoIterator<Item = u32>,
 ) -> Result<(), Stop> {
-    if !has_rules(tx, id.namespace)? {
+    if !may_have_schemas(tx, id.namespace)? {
         return Ok(());
     }
-    // Read the queue's row without caching it. A large fan-out leaves some of its queues to later
-    // Raft entries, and does not load those queues into this entry's cache.
+    // Read the queue's row without caching it. In a large fan-out, this queue may get its messages
+    // only in a later Raft entry, so this entry does not need the row again.
     let rule = match tx.loaded_queue(id) {
         Some(row) => row.settings.rule(),
         None => row::get::<Queue>(tx.rows.uncharged_store(), &key::queue(id))?
@@ -129,6 +129,6 @@ fn find_validation<'a>(command: &'a Transact, queue: &str) -> Option<&'a Validat
     found.ok().map(|at| &all[at])
 }
 
-fn has_rules<S: Store>(tx: &mut Tx<'_, S>, namespace: u32) -> Result<bool, StoreError> {
+fn may_have_schemas<S: Store>(tx: &mut Tx<'_, S>, namespace: u32) -> Result<bool, StoreError> {
     Ok(tx.version >= JOINS && tx.namespace(namespace)?.has_rules)
 }

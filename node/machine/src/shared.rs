@@ -1,8 +1,8 @@
 //! Body rows that several queues share, with reference counts.
 //!
 //! A large body that an exchange sends to several queues is stored once. Each queue stores the rest
-//! of the message as a chunk of its own, with a link to the body. The messages of a fan-out that
-//! takes several entries are staged in such a row too.
+//! of the message as a chunk of its own, with a link to the body. If a fan-out takes several Raft
+//! entries, its messages wait in such a row too.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -17,7 +17,7 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
 /// Stores bytes in a reference-counted row, with one reference that the caller has to [`release`].
-/// The new row itself holds a reference to each row in `holds`.
+/// `holds` lists the ids of other shared rows, and the new row takes a reference to each of them.
 pub(crate) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

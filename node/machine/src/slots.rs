@@ -75,8 +75,8 @@ impl Header for Lane {
 
 /// Caches the decoded rows of one table while a Raft entry is applied.
 pub(crate) struct Slots<T: Header> {
-    /// The cached rows. They are boxed, because most Raft entries touch one row, and a B-tree node
-    /// allocates space for eleven.
+    /// The cached rows. They are boxed to keep the allocation small: a B-tree node reserves space
+    /// for eleven values, but most Raft entries touch only one row.
     slots: BTreeMap<T::Id, Box<Slot<T>>>,
     /// Whether changes are being recorded for rollback.
     is_begun: bool,

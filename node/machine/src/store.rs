@@ -60,8 +60,9 @@ pub trait Read {
 
 /// Ordered writes; a write is visible to the reads after it.
 pub trait Store: Read {
-    /// Sets the value at `key`. The store may keep `value` without copying it, so `value` must not
-    /// pin a buffer larger than the entry it came from.
+    /// Sets the value at `key`. The store may keep `value` without copying it, which also keeps the
+    /// buffer that `value` is a slice of. That buffer must therefore be no larger than the Raft
+    /// entry that `value` came from.
     fn put(&mut self, key: &[u8], value: Bytes) -> Result<(), StoreError>;
 
     /// Removes `key`; nothing happens if it is absent.

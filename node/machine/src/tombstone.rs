@@ -1,11 +1,12 @@
 //! Tombstones of deleted queues. They record where positions and lease tokens resume if the name is
 //! reused (guarantees P2, P4).
 //!
-//! Transactions, reader cursors and fencing tokens in external databases identify a message or a
-//! lease by queue name. Positions and tokens are therefore never reused under a name, so a late
-//! reference is stale and cannot hit another message. Beyond [`TOMBSTONES_MAX`], the oldest
-//! tombstone is merged into the namespace's *floor*: the position and token at which a queue starts
-//! if its name has no tombstone. That may skip numbers, but never repeats one.
+//! A message or lease is identified by its queue's name and its position or token: in transactions,
+//! in readers' cursors, and as a fencing token in external databases. Positions and tokens are
+//! therefore never reused under a name, so an old reference cannot hit a message of a recreated
+//! queue. Beyond [`TOMBSTONES_MAX`], the oldest tombstone is merged into the namespace's *floor*:
+//! the position and token at which a queue starts if its name has no tombstone. That may skip
+//! numbers, but never repeats one.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

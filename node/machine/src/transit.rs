@@ -1,9 +1,9 @@
 //! Stores the messages that a partition has to relay to other partitions, in order, in one outbox
 //! per queue and target.
 //!
-//! Messages that were published together form a parcel, whose bytes are kept in [shared
-//! rows](crate::shared), like those of pending copies. The shard's leader sends the parcels
-//! (`ops/partitioned/relay.rs` receives them), and trims those that have arrived.
+//! Messages that were published together form a parcel. Its bytes are kept in a [shared
+//! row](crate::shared). The shard's leader sends the parcels (`ops/partitioned/relay.rs` receives
+//! them), and deletes each parcel once it has arrived.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -63,9 +63,9 @@ pub(crate) struct Sent {
     /// Whether the relayed item in `via` is a `Join` whose message [must wait](Parcel::is_behind)
     /// for earlier messages to the same queue.
     pub(crate) is_behind: bool,
+    /// How many batches this Raft entry has queued for other partitions.
     parcels: u64,
-    /// How many of the relayed batches counted in `parcels` were queued by earlier commands of this
-    /// Raft entry.
+    /// The value of `parcels` when the current command began.
     earlier: u64,
 }
 
@@ -77,8 +77,8 @@ impl Sent {
 }
 
 /// Whether this partition is only passing on the current messages. If so, even the messages that
-/// belong here go through an outbox. Then, if this partition is full, the messages for other
-/// partitions are not held up.
+/// belong here go through an outbox, so that a full queue here does not hold up the messages for
+/// other partitions.
 pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
     tx.placing == Placing::Passing && tx.version >= JOINS
 }
@@ -141,8 +141,8 @@ pub(crate) fn check_capacity<S: Store>(
 }
 
 /// Appends a batch to an outbox for another partition, and gives the batch relay numbers. Returns
-/// the id of the row that holds the batch's messages. That row is created unless `stored.shared`
-/// already holds the id of one.
+/// the id of the row that holds the batch's messages. If `stored.shared` names an existing row,
+/// that row is reused. Otherwise a new one is created.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -251,6 +251,7 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
     Ok(Reply::Done)
 }
 
+/// The time to record as an outbox's latest progress: now, or 0 before version 7.
 fn progress_timestamp_ms<S: Store>(tx: &Tx<'_, S>) -> u64 {
     if tx.version >= JOINS { tx.now_ms } else { 0 }
 }

@@ -51,7 +51,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// The outboxes of blocked copies to retry once the Raft entry's commands are applied. Their
     /// timers have fired and are already removed.
     pub(crate) due_outboxes: Vec<Key>,
-    /// Acknowledgements and publishes that were answered, and are not written yet.
+    /// Acknowledgements and publishes whose replies are already decided, but whose rows are not
+    /// written yet.
     pub(crate) deferred: Deferred,
     pub(crate) receipts: Receipts,
     /// The tenants that may have become throttled or unthrottled, and whose rows in
@@ -116,7 +117,7 @@ impl<'a, S: Store> Tx<'a, S> {
     ) -> Result<Self, StoreError> {
         let mut rows = Digested::open(store)?;
         let old = rows.get(&key::now())?;
-        rows.charge_rows(1); // the format's work accounting charges this read twice
+        rows.charge_rows(1); // this read costs two rows; changing that needs a new format version
         let before_ms = old.as_deref().map_or(Ok(0), row::to_u64)?;
         let role = Role::from_last_garbage_row(rows.last_garbage()?)?;
         let now_ms = if planted(Bug::TimeGoesBack) {
@@ -297,14 +298,14 @@ impl<'a, S: Store> Tx<'a, S> {
         });
     }
 
-    /// The total of touched rows at which a task must stop: the Raft entry's work budget, extended
-    /// if needed to let the task touch `rows_min` rows.
+    /// The count of touched rows at which a task must stop. This is the Raft entry's work budget,
+    /// or more if the task could otherwise not touch `rows_min` rows.
     pub(crate) fn row_limit(&self, rows_min: u64) -> u64 {
         self.budget.rows_max.max(self.rows.touched() + rows_min)
     }
 
-    /// The total of touched rows at which a task must stop, like [`Tx::row_limit`]. Here `rows_min`
-    /// is capped at the Raft entry's whole work budget.
+    /// The count of touched rows at which a task must stop, like [`Tx::row_limit`]. The task's
+    /// guaranteed minimum, `rows_min`, is first capped at the Raft entry's whole work budget.
     pub(crate) fn capped_row_limit(&self, rows_min: u64) -> u64 {
         self.row_limit(rows_min.min(self.budget.rows_max))
     }
@@ -348,8 +349,8 @@ impl<'a, S: Store> Tx<'a, S> {
         self.queues.loaded(id)
     }
 
-    /// Lists the subscriptions whose queues have length limits that count only ready messages.
-    /// Includes only the subscriptions that this Raft entry has read.
+    /// Some queues have length limits that count only ready messages. Lists the subscriptions of
+    /// such queues, as far as this Raft entry has read them.
     pub(crate) fn ready_limited_subs(&self) -> Vec<SubId> {
         let is_limited = |id: &SubId| {
             self.loaded_queue(id.queue)
@@ -361,8 +362,8 @@ impl<'a, S: Store> Tx<'a, S> {
             .collect()
     }
 
-    /// How many target queues get their copy of a routed message in the Raft entry that routes it.
-    /// The others get theirs in later entries.
+    /// In a fan-out: how many target queues get the message in the current Raft entry. The other
+    /// queues get it in later entries.
     pub(crate) fn copies_per_entry_max(&self) -> usize {
         (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
@@ -427,7 +428,7 @@ impl<'a, S: Store> Tx<'a, S> {
         }
     }
 
-    /// Invalidates the cached user. Call after changing one.
+    /// Invalidates the cached user. Call this after changing any user.
     pub(crate) fn forget_callers(&mut self) {
         self.last_caller = None;
     }

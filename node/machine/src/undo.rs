@@ -1,8 +1,9 @@
 //! The undo log that rolls back a failed transaction (guarantee P6).
 //!
-//! Nearly every transaction commits, so recording a write reads no row, and all transactions of an
-//! entry share one buffer. Message bodies are not recorded, since that could need a disk read;
-//! their deletion is deferred until the transaction commits.
+//! Nearly every transaction commits, so the log is designed to be cheap to write: recording a write
+//! reads no row, and all transactions of an entry share one buffer. Message bodies are not
+//! recorded, since that could need a disk read; their deletion is deferred until the transaction
+//! commits.
 
 use std::ops::Range;
 

@@ -51,11 +51,11 @@ pub const EXCHANGES: u32 = 5;
 /// quotas for KV keys, the catalogue of shards, partitioned queues, and compression.
 pub const OUTBOXES: u32 = 6;
 /// Format version 7 adds workflows, and makes fan-ins and events parts of a transaction. Partition
-/// 0 passes relayed messages on without waiting for their targets, and still recognizes their
-/// duplicates after their queue is deleted. Messages without a key avoid partitions that are down
+/// 0 passes relayed messages on without waiting for their target partitions. It also recognizes a
+/// repeated relay after the queue is deleted. Messages without a key avoid partitions that are down
 /// or full. A publish is refused if it would miss a queue because the owner of a binding or route
-/// lacks permission. Logs count compressed bytes, and compaction spares their newest records.
-/// Producer state and failure reasons count against the byte quota.
+/// lacks permission. A log queue's size is counted in compressed bytes, and compaction skips its
+/// newest records. Producer state and failure reasons count against the byte quota.
 pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a build reads and writes.

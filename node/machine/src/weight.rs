@@ -44,9 +44,9 @@ pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
     BATCH_ROWS + messages as u64 * (ids + expiries)
 }
 
-/// Estimates the rows touched to settle a range of messages. Acknowledging touches one row in an
-/// unordered subscription, and up to one per message in order `key`. The estimate lies in between.
-/// Requeuing is always charged per message.
+/// Estimates the rows touched to settle a range of messages. Acknowledging the range touches one
+/// row in an unordered subscription, but up to one row per message in order `key`. The order is
+/// unknown here, so the estimate lies in between. Requeuing is always charged per message.
 pub(crate) fn range(range: &SettleRange) -> u64 {
     let count = u64::from(range.count);
     let each = match Outcome::try_from(range.outcome) {

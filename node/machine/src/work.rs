@@ -78,9 +78,9 @@ pub enum Kind {
     Refill,
     /// Compaction of a log queue continues, or one of its Kafka producers is checked for expiry.
     Log,
-    /// A fan-in or a wait for an event times out. A wait needs no such work if a delayed message in
-    /// its target partition serves as its timer. The work that is recorded next belongs to
-    /// publishing the timeout message.
+    /// A fan-in or a wait for an event times out. This is not recorded for a wait whose timer is a
+    /// delayed message in the target partition, because that message simply becomes due. The work
+    /// that is recorded next belongs to publishing the timeout message.
     Join,
     /// A finished workflow run expires. `Step::first` is the position of its message.
     Runs,
@@ -97,8 +97,8 @@ pub enum Kind {
     /// A redrive or discard is unfinished, and continues as a background job. `Step::first` is the
     /// job's id, and `Step::time_ms` is when it continues.
     JobLeft,
-    /// A subscription caught up on scanning the messages from `Step::first` to `Step::end` into its
-    /// backlog. A tick does this after all timers.
+    /// A subscription that lags behind its queue scanned the messages from `Step::first` to
+    /// `Step::end` into its backlog. A tick does this after all timers.
     Seen,
     /// A subscription scanned the messages from `Step::first` to `Step::end` into its backlog,
     /// during the command that created or moved it.
@@ -110,22 +110,21 @@ pub enum Kind {
     /// the number dropped. `Step::first` is the queue's next position after the publish. It tells
     /// apart several publishes of one transaction to the same queue.
     Dropped,
-    /// A subscription over its limit dropped `Step::end` ready messages. `Step::first` is 0 if this
-    /// happened at the start of a Raft entry, where one step is recorded for each subscription
-    /// visited. Otherwise a publish caused the drop, and `Step::first` is as in [`Kind::Dropped`].
+    /// A subscription over its limit dropped `Step::end` ready messages. If a publish caused the
+    /// drop, `Step::first` is as in [`Kind::Dropped`]. At the start of a Raft entry, this step is
+    /// recorded for each subscription that is checked, with `Step::first` 0.
     Trimmed,
-    /// A subscription leased `Step::end` messages to its consumers. `Step::first` is 1 if more
-    /// messages remain to be leased. This step follows a Raft entry's commands. It is recorded only
-    /// if this or an earlier entry ran out of budget while leasing for the subscription. If an
-    /// earlier entry did, and this entry has no such step, nothing was leased.
+    /// A subscription leased `Step::end` messages to its consumers, after a Raft entry's commands.
+    /// `Step::first` is 1 if more messages remain to be leased. The step is recorded only if the
+    /// work budget cut leasing short, in this entry or an earlier one. While such leasing is
+    /// unfinished, an entry without this step has leased nothing for the subscription.
     Assigned,
     /// A publish left the messages from `Step::first` to `Step::end` for the subscription to scan
     /// into its backlog later.
     Unseen,
-    /// Dead letters and other copies were forwarded, after a Raft entry's commands. `Step::end`
-    /// counts the oldest copies, whose publish was attempted. `Step::first` counts the copies after
-    /// them, which were moved to their outbox without an attempt. The work that is recorded next
-    /// belongs to their publishes.
+    /// Dead letters and other copies were forwarded, after a Raft entry's commands. The entry tried
+    /// to publish the oldest `Step::end` copies. It moved the next `Step::first` copies to their
+    /// outboxes without trying. The work that is recorded next belongs to their publishes.
     Forwarded,
     /// Blocked copies were retried, before [`Kind::Forwarded`]. `Step::first` is the id of their
     /// outbox, and `Step::end` their count. The work that is recorded next belongs to their

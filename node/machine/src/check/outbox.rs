@@ -163,8 +163,8 @@ fn check_pins(
     })
 }
 
-/// Counts a queue's orphaned bodies: their chunk is deleted, but a pending copy of a message still
-/// needs them.
+/// Counts a queue's orphaned message bodies. A body is orphaned if its chunk is deleted, but a dead
+/// letter or other copy that is not published yet still needs it.
 pub(super) fn count_orphan_bodies(store: &impl Read, id: QueueId) -> Result<usize, String> {
     let mut count = 0;
     for (key, value) in scan(store, &key::of_queue(Table::Pin, id))? {

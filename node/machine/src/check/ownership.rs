@@ -27,7 +27,8 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
     let Some(chosen) = namespaces.iter().nth(nth as usize) else {
         return Ok(());
     };
-    // If there is only one namespace, its part is the whole state, so skip the "with only" check.
+    // Check the state without the chosen namespace, then with only that namespace. Skip the second
+    // check if there is no other namespace, because it would cover the whole state.
     for (is_chosen, what) in [(false, "without"), (true, "with only")] {
         if is_chosen && namespaces.len() == 1 {
             break;

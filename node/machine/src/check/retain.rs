@@ -20,7 +20,7 @@ pub(super) fn check(
     for (key, value) in scan(store, &key::of_queue(Table::Chunk, id))? {
         chunks.push(Chunk::decode(&key, value).map_err(failed)?);
     }
-    check_retention_start(store, id, queue, &chunks)?;
+    check_chunks_against_retention(store, id, queue, &chunks)?;
     if queue.retain_due_ms != 0 {
         view.expected
             .insert(key::deadline_retain(queue.retain_due_ms, id).to_vec());
@@ -30,7 +30,7 @@ pub(super) fn check(
 
 /// Checks that the chunks before `kept_from` are outside the retention limits, that later chunks
 /// are within the limits, and that a timer fires before the next chunk expires.
-fn check_retention_start(
+fn check_chunks_against_retention(
     store: &impl Read,
     id: QueueId,
     queue: &Queue,
@@ -76,15 +76,15 @@ fn check_retention_start(
             .map(|_| crate::log::info(store, id, chunk))
             .transpose()
             .map_err(failed)?;
-        // A log queue stores only its total size, so only its oldest chunk can be checked against
-        // the retention limits.
+        // For a log queue, only the total size is stored, not the size that follows each chunk. So
+        // only the oldest retained chunk can be checked against the retention limits.
         let is_measured = size.is_none() || oldest == Some(chunk.first);
         let is_outside = is_measured && is_outside_limits(queue, chunk, info.as_ref(), 0);
         ensure(passed || swept || !is_outside, || {
             what("is outside the retention limits")
         })?;
-        // Retention has already expired the chunks before `kept_from`. A chunk may have exceeded
-        // only the age limit, so this check needs the current time.
+        // Each chunk before `kept_from` must be outside the retention limits. Pass the current
+        // time, because the age limit may be the only one that the chunk exceeds.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         ensure(
             !passed || is_outside_limits(queue, chunk, None, now_ms),

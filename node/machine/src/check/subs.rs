@@ -17,7 +17,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     ensure(sub.cursor <= tail, || {
         format!("{id:?}: the read position is past the end of the queue")
     })?;
-    check_disjoint(id, &sub, &runs)?;
+    check_message_ranges(id, &sub, &runs)?;
     let sum = |of: fn(&State) -> bool| {
         runs.iter()
             .filter(|run| of(&run.state))
@@ -86,7 +86,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     Ok(())
 }
 
-fn check_disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
+fn check_message_ranges(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     for pair in runs.windows(2) {
         let left = &pair[0];
         let right = &pair[1];
@@ -207,8 +207,8 @@ fn check_assignment(
         ),
     )?;
     if !sub.has_total_order() {
-        // While there are suspected poison messages, the oldest consumer is reserved for them, so
-        // it may be idle although other messages are ready.
+        // While some messages are suspected of crashing consumers, the oldest consumer is reserved
+        // for those messages. That consumer may be idle although other messages are ready.
         let aside = u32::from(sub.suspects > 0);
         let ready = sub.returned - sub.suspects + (seen_end - sub.cursor);
         ensure(

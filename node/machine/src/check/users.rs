@@ -33,8 +33,9 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     ensure(stored == counted, || {
         format!("stored user counters are {stored:?}, expected {counted:?}")
     })?;
-    // A shard's copy of the catalogue is synced in several steps, so it may briefly lack an
-    // administrator. A shard that has ever had a user must never allow anonymous access again.
+    // A shard's copy of the catalogue is synced in several steps, so it may briefly have no
+    // administrator, or no users at all. Even then, a shard that has ever had a user must refuse
+    // anonymous access.
     let is_copy = crate::read::catalogue_progress(store)
         .map_err(failed)?
         .steps

@@ -98,6 +98,7 @@ pub(super) fn scan(store: &impl Read, prefix: &Key) -> Result<Rows, String> {
     Ok(rows)
 }
 
+/// Converts a store error to the text with which a check fails.
 pub(super) fn failed(error: StoreError) -> String {
     error.to_string()
 }

@@ -82,7 +82,7 @@ fn check_journals(
             format!("{header:?} does not match the state of its message")
         })?;
         stored_bytes += header.stored_bytes;
-        rows += check_entries(store, id, &header)?;
+        rows += check_journal_entries(store, id, &header)?;
         if !is_open && !header.is_expired {
             *kept.of(header.ending()) += 1;
             index.insert(end::finished_run_key(id, &header).to_vec());
@@ -117,7 +117,7 @@ fn check_journals(
 }
 
 /// Checks a workflow journal's header against its entries, and returns the number of its rows.
-fn check_entries(store: &impl Read, id: RunId, header: &Journal) -> Result<usize, String> {
+fn check_journal_entries(store: &impl Read, id: RunId, header: &Journal) -> Result<usize, String> {
     let rows = scan(store, &key::journal_rows(id))?.len();
     let is_cleaning = store
         .get(&key::garbage_journal(id))

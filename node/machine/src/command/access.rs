@@ -11,14 +11,14 @@ pub enum Access<'a> {
     AnyOn(&'a str),
     /// The user needs this permission on at least one resource in the namespace.
     Namespace(Permission),
-    /// Permission to publish to the queue, or to each subject of the messages.
+    /// The user needs permission to publish to the queue, or to the subject of each message.
     Messages(&'a Publish),
     /// The user needs the permissions for every part of the transaction.
     Transaction(&'a Transact),
     /// The caller must be the named user or a cluster administrator.
     User(&'a str),
     /// No permission is needed. The operation names a session, which was authorized when it was
-    /// opened. Only that session's stream knows the session id.
+    /// opened. The session id is known only to the client stream that uses the session.
     Session,
     /// The caller must be a cluster administrator.
     ClusterAdmin,

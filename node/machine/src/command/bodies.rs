@@ -1,8 +1,8 @@
 //! The optional last fields of an entry: the messages of its commands, grouped by queue.
 //!
-//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's
-//! body is a slice of the entry and stays in the log. Otherwise the body is a copy. The layout
-//! never changes what an entry means.
+//! An entry's publishes to one queue are stored as one chunk (stored batch). If their bytes are
+//! adjacent in the entry, the chunk's body is a slice of the entry and stays in the Raft log.
+//! Otherwise the bytes must be copied. The layout never changes what an entry means.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +23,9 @@ const BYTES_TAG: u32 = 5;
 /// [`Batch`]. Since version 3.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Bodies {
-    /// Where the messages of each publish in the Raft entry are: their offset in `bytes` plus 1, or
-    /// 0 if they stayed in their command. Empty if all stayed.
+    /// For each publish in the Raft entry: the offset of its messages in `bytes` plus 1, or 0 if
+    /// the messages stayed in their command. The list is empty if no messages were moved to
+    /// `bytes`.
     #[prost(uint32, repeated, tag = "4")]
     places: Vec<u32>,
     #[prost(bytes = "bytes", tag = "5")]
@@ -86,7 +87,7 @@ fn groupable_batches<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>>
 }
 
 impl Part<'_> {
-    fn len(&self) -> u64 {
+    fn declared_bytes(&self) -> u64 {
         self.lengths.iter().copied().map(u64::from).sum()
     }
 
@@ -95,7 +96,7 @@ impl Part<'_> {
     /// compressed batch stays too, because it is stored separately.
     fn can_share_chunk(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
-            && self.len() == self.messages.len() as u64
+            && self.declared_bytes() == self.messages.len() as u64
             && !is_compressed(self.messages)
     }
 }
@@ -194,7 +195,7 @@ impl Bodies {
             let Some(from) = u64::from(place).checked_sub(1) else {
                 continue;
             };
-            let to = from + part.len();
+            let to = from + part.declared_bytes();
             if to > self.bytes.len() as u64 || !part.messages.is_empty() {
                 return Err(misplaced());
             }

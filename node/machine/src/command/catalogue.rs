@@ -32,13 +32,13 @@ pub struct Layout {
     /// replaced.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// The lowest position, lease token or id that shard 0 may issue since its last recovery or
-    /// restore. It is above any number that the lost log entries issued. Since version 7.
+    /// After a recovery or restore of shard 0: the lowest position, lease token or id that it may
+    /// issue. This is above any number that the lost log entries issued. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
     /// The number of Raft voters that automatic replica placement maintains in shard 0. 0 means
-    /// that shard 0's voters are not managed. A new cluster stores this value before its first
-    /// layout revision. Since version 7.
+    /// that shard 0's voters are not managed. A new cluster stores this value at once, while
+    /// `revision` is still 0. Since version 7.
     #[prost(uint32, tag = "9")]
     pub voters: u32,
     /// The latest shard split, which moves namespaces to a new shard. Since version 7.
@@ -115,8 +115,8 @@ pub struct ShardEntry {
     /// Whether the shard once lost all its replicas and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
-    /// The lowest position, lease token or id that the shard may issue since its last recovery. A
-    /// replica that stores a lower number has missed that recovery. Since version 7.
+    /// After a recovery of the shard: the lowest position, lease token or id that it may issue. A
+    /// replica that stores a lower minimum has missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
     /// For a shard that a split has created: how many `Import` commands a replica must have applied
@@ -149,8 +149,8 @@ pub struct Placement {
     /// empty list means that the namespace was deleted.
     #[prost(uint32, repeated, tag = "4")]
     pub shards: Vec<u32>,
-    /// Whether the namespace is being deleted. Its shard deletes it only if it is empty.
-    /// [`ClosePlacement`] records the result.
+    /// Whether the namespace is being deleted. The namespace's shard deletes it only if the
+    /// namespace is empty. [`ClosePlacement`] then records whether it was deleted.
     #[prost(bool, tag = "5")]
     pub is_closing: bool,
     /// The last position, lease token and KV version used by a deleted namespace of the same name.

@@ -38,8 +38,8 @@ pub struct Attach {
     /// credit left. Since version 6.
     #[prost(sint32, tag = "10")]
     pub priority: i32,
-    /// If set, messages that the consumer parks are discarded, unless a forward rule applies. Since
-    /// version 6.
+    /// If set, messages that the consumer parks are discarded, unless the subscription has a
+    /// forward rule (dead-letter queue) for them. Since version 6.
     #[prost(bool, tag = "11")]
     pub discards: bool,
     /// Makes the attach a single poll: if the same Raft entry leases any messages to the consumer,
@@ -70,8 +70,8 @@ pub struct Credit {
     pub away: i32,
 }
 
-/// Whether a consumer is disconnected. This decides how an expired lease counts against the
-/// message: as a failure, as a consumer death, or not at all.
+/// Whether a consumer is disconnected. This decides whether an expired lease counts as a failed
+/// attempt of the message, as a consumer death while holding the message, or as neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Away {
@@ -153,16 +153,16 @@ pub enum Outcome {
     Unspecified = 0,
     /// The message was processed, and is done.
     Ack = 1,
-    /// Processing failed, which counts as an attempt. The message is ready again after `delay_ms`,
-    /// or after the subscription's backoff if that is 0. Since version 6, a delay of 1 means
+    /// Processing failed, which counts as an attempt. The message is ready again after `delay_ms`.
+    /// If `delay_ms` is 0, the subscription's backoff is used. Since version 6, a delay of 1 means
     /// immediately.
     Retry = 2,
     /// The message is returned without counting an attempt, and is ready again after `delay_ms`.
     Release = 3,
-    /// Still being processed: the lease ends `delay_ms` from now, or after the subscription's lease
-    /// time if that is 0.
+    /// The message is still being processed, so its lease now ends after `delay_ms`. If `delay_ms`
+    /// is 0, the subscription's lease time is used.
     Extend = 4,
-    /// Set aside until it is redriven or discarded. If the subscription parks whole keys, the key's
-    /// later messages are held too.
+    /// The message is set aside until it is redriven or discarded. If the subscription parks whole
+    /// keys, the key's later messages are held too.
     Park = 5,
 }

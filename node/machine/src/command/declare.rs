@@ -66,7 +66,7 @@ macro_rules! operations {
             /// # Errors
             /// [`Refusal::Invalid`], which names the field and its valid values.
             pub fn validate(&self) -> Result<(), Refusal> {
-                self.check_definition_has_no_partition()?;
+                self.refuse_partition_in_settings_change()?;
                 match self { $(Self::$name($c) => $validate,)* }
             }
 

@@ -41,16 +41,16 @@ pub struct Join {
     /// fan-in or event.
     #[prost(bool, tag = "10")]
     pub removes: bool,
-    /// With `removes`: an incomplete fan-in or event is kept instead of being deleted. See
-    /// [`Join::is_continued`].
+    /// With `removes`: if set, the stored state is not deleted while the fan-in or event is
+    /// incomplete. [`Join::is_continued`] says when this is needed.
     #[prost(bool, tag = "11")]
     pub keeps_open: bool,
 }
 
 impl Join {
     /// Whether the first `Join` in `all` with this KV key reports a finished child or a signal. If
-    /// so, the transaction must not delete the key of an incomplete fan-in or event. Deletions are
-    /// applied first, so the `Join` would find no state.
+    /// so, the transaction must not delete that key while the fan-in or event is incomplete.
+    /// Deletions are applied before joins, so the `Join` would otherwise find no state.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)

@@ -40,7 +40,7 @@ pub struct Compaction {
     /// Compaction deletes the earlier messages of a key once a newer one is this old.
     #[prost(uint64, tag = "1")]
     pub lag_ms: u64,
-    /// A tombstone (a message with a null value) is deleted this long after it has replaced the
+    /// How long a tombstone (a message with a null value) is kept after compaction has removed the
     /// earlier messages of its key.
     #[prost(uint64, tag = "2")]
     pub tombstone_ms: u64,
@@ -190,8 +190,8 @@ pub struct Sequence {
     /// Whether the batch belongs to the producer's open transaction.
     #[prost(bool, tag = "4")]
     pub is_transactional: bool,
-    /// Set if an earlier batch of the producer may have failed. A partition that has seen no batch
-    /// from this producer then accepts only sequence number 0.
+    /// Set if an earlier batch of the producer may have failed. If the partition has no batch from
+    /// this producer, it then accepts this batch only if `first` is 0.
     #[prost(bool, tag = "5")]
     pub follows: bool,
     /// Identifies the user who may use the producer id. The same id with another owner is a
@@ -242,8 +242,8 @@ pub enum Marker {
     Abort = 2,
 }
 
-/// Deletes the messages below an offset of a log queue. Subscriptions still get any such messages
-/// that are in their backlog.
+/// Deletes the messages below an offset of a log queue. A subscription still gets the deleted
+/// messages that are in its backlog.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimLog {
     /// The partition, as `namespace@partition`.

@@ -24,7 +24,7 @@ pub struct Reschedule {
     pub id: String,
 }
 
-/// Selects the parked messages that match all given criteria.
+/// Criteria that select parked messages. A message must match all that are given.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Selector {
     /// Selects messages from this position on. 0 means from the first.

@@ -2,8 +2,8 @@
 
 use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV_KEYS_MAX};
 
-/// The prefix of the KV keys that record idempotency keys. It starts with a Unicode noncharacter,
-/// so it sorts after all application keys and does not collide with them.
+/// The prefix of the KV keys under which idempotency keys are remembered. The prefix starts with a
+/// Unicode noncharacter, so it sorts after all application keys and does not collide with them.
 pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 
 /// The prefix of the KV keys that mark a Kafka topic as refused. These keys hold no user data, so

@@ -27,13 +27,13 @@ pub struct PartitionQueue {
     /// other errors, but always refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
-    /// If set, asking for the queue's current partition count changes nothing. If unset, such a
-    /// request may still spread the namespace's partition-local KV keys over that many partitions.
-    /// Since version 7.
+    /// Matters if `partitions` equals the queue's current partition count. If set, the command then
+    /// changes nothing. If unset, it may still spread the namespace's partition-local KV keys over
+    /// that many partitions. Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
-    /// If set, the new partitions start delivering without waiting for partition 0 to finish the
-    /// messages from before the queue was partitioned. Since version 7.
+    /// Normally, new partitions deliver nothing in order `key` until partition 0 has finished the
+    /// messages from before the queue was partitioned. If set, they stop waiting. Since version 7.
     #[prost(bool, tag = "7")]
     pub releases: bool,
 }
@@ -63,8 +63,8 @@ pub struct Relay {
     #[prost(uint64, tag = "6")]
     pub floor: u64,
     /// If set, the batches hold workflow messages (child runs, signals, cancels and resumes) and
-    /// are delivered out of order. They overtake earlier relayed batches that the workflow's queue
-    /// currently refuses. Since version 7.
+    /// are delivered out of order. They overtake earlier batches that are blocked because the
+    /// workflow's queue refuses them. Since version 7.
     #[prost(bool, tag = "7")]
     pub overtakes: bool,
     /// Confirms that the source partition has deleted the batches that were delivered out of order.
@@ -74,8 +74,8 @@ pub struct Relay {
     pub overtaken: u64,
 }
 
-/// Replaces the list of a namespace's partitions that are down. Messages without a key go to the
-/// others. Since version 7.
+/// Replaces the list of a namespace's partitions that are down. Messages without a key are placed
+/// only in the partitions that are up. Since version 7.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AvoidPartitions {
     /// The namespace, without a partition.
@@ -93,7 +93,7 @@ pub enum Cargo {
     /// Messages that belong in the target partition.
     Placed = 0,
     /// Messages for a queue that the source partition does not have. They go to partition 0, which
-    /// chooses their partitions and passes them on.
+    /// chooses a partition for each message and relays it there.
     Unplaced = 1,
     /// Changes to partitioned queues: each relayed item is one encoded [`Definition`].
     Definitions = 2,
@@ -150,10 +150,10 @@ pub struct Parcel {
     /// version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// Keeps a fan-in's or event's message from overtaking earlier messages for the same queue. A
-    /// relayed `Join` has this flag if its source partition has yet to relay such messages. The
-    /// message that the `Join` publishes inherits the flag, and waits for the earlier ones. Since
-    /// version 7.
+    /// Keeps a fan-in's or event's message from overtaking earlier messages for the same queue. Set
+    /// on a relayed `Join` if its source partition still has messages to relay to that queue. The
+    /// message that the `Join` publishes inherits the flag, and waits until those messages have
+    /// arrived. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
     /// Set if the batch is a single message that concerns a workflow run, such as a step or a
@@ -162,8 +162,8 @@ pub struct Parcel {
     pub address: Option<Box<super::Address>>,
 }
 
-/// The queues that a subject is routed to, as reported by partition 0 to another partition's
-/// leader.
+/// The queues that a subject is routed to. Only partition 0 stores routes, so it reports this to
+/// the leaders of other partitions.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SubjectRoute {
     /// The subject.
@@ -174,8 +174,8 @@ pub struct SubjectRoute {
     pub queues: Vec<String>,
 }
 
-/// A queue that messages reach through exchanges, as reported by partition 0 to another partition's
-/// leader.
+/// A queue that a transaction's messages reach through exchanges. Only partition 0 stores
+/// exchanges, so it reports this to the leaders of other partitions.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ExchangeRoute {
     /// The queue's name.
@@ -201,8 +201,8 @@ impl Parcel {
 /// them.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimRelayed {
-    /// The batches to delete, each named by the relay number of its first message. Those that are
-    /// already deleted are skipped.
+    /// The batches to delete, each named by the relay number of its first message. A batch that is
+    /// already deleted is skipped.
     #[prost(uint64, repeated, tag = "1")]
     pub numbers: Vec<u64>,
 }
@@ -231,8 +231,8 @@ pub struct Definition {
     /// same name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// For recovery after a data loss: the relay number of the last definition of this queue that
-    /// the sending partition has from before the loss.
+    /// For recovery after a data loss: identifies the newest definition of this queue that survived
+    /// the loss in the sending partition, by its relay number.
     #[prost(uint64, tag = "7")]
     pub known: u64,
     /// For recovery after a data loss: partition 0 has lost the queue's definitions whose relay
@@ -345,7 +345,7 @@ impl Op {
         })
     }
 
-    pub(super) fn check_definition_has_no_partition(&self) -> Result<(), Refusal> {
+    pub(super) fn refuse_partition_in_settings_change(&self) -> Result<(), Refusal> {
         if self
             .defines()
             .is_some_and(|(namespace, _)| partitions::split(namespace).1.is_some())

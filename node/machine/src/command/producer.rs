@@ -67,8 +67,8 @@ pub struct Publish {
     /// while validating the publish, which saves the state machine from parsing the messages.
     #[prost(uint32, tag = "9")]
     pub attributes: u32,
-    /// Identifies the schema against which the leader validated the new messages: the queue's
-    /// [schema rule](super::QueueSettings::rule). Since version 7.
+    /// Identifies the schema against which the leader validated the new messages. It must be the
+    /// queue's current [schema rule](super::QueueSettings::rule). Since version 7.
     #[prost(uint32, tag = "10")]
     pub rule: u32,
 }

@@ -39,8 +39,8 @@ pub struct Validated {
     /// its index among all messages of the transaction, in ascending order.
     #[prost(uint32, repeated, tag = "3")]
     pub routed: Vec<u32>,
-    /// The indexes of the routed messages that violate the schema. The queue rejects them, if the
-    /// transaction tolerates rejections.
+    /// The indexes of the routed messages that violate the schema. If the transaction tolerates
+    /// rejections, the queue rejects only these messages.
     #[prost(uint32, repeated, tag = "4")]
     pub invalid: Vec<u32>,
 }

@@ -108,8 +108,8 @@ pub enum Compression {
 }
 
 /// The retention policy. Messages are deleted in whole batches, as they were published. `for_ms`,
-/// `bytes`, `count` and `latest_per_key` are limits, and a batch is retained only while all of them
-/// keep it. Setting no limit implies `until_done`.
+/// `bytes`, `count` and `latest_per_key` are limits, and a batch is retained only while it is
+/// within all of them. Setting no limit implies `until_done`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Retain {
     /// Keeps messages until every subscription is done with them. If unset, messages beyond the

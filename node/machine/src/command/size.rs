@@ -14,7 +14,7 @@ use crate::versions::BATCHED;
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
 /// The largest Raft entry whose message bytes are regrouped by queue. Grouping may make an entry
-/// slightly longer, so one near the size limit is left as it is.
+/// slightly longer, so an entry near the size limit is not regrouped.
 const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 
 /// A command with its encoded length and its weight (estimated cost to apply), which are computed

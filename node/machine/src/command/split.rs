@@ -37,8 +37,8 @@ pub enum SplitState {
     Forming = 0,
     /// The source shard sends the namespaces' rows to the target shard.
     Copying = 1,
-    /// The source shard is asked to abort the split. That may come too late, if it has already
-    /// handed over the namespaces.
+    /// The source shard is asked to abort the split. The request has no effect if that shard has
+    /// already handed over the namespaces.
     Cancelling = 2,
     /// The catalogue now places the namespaces in the target shard.
     Done = 3,
@@ -61,8 +61,8 @@ impl Split {
 /// During a shard split, stores rows copied from the source shard in the target shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Import {
-    /// Identifies the leader of the source shard that sent these rows. Only that leader knows which
-    /// rows have changed since it sent them.
+    /// Identifies the source shard's leader, which sent these rows. Only the sender knows which
+    /// rows have changed since they were sent, so another leader cannot continue the import.
     #[prost(uint64, tag = "1")]
     pub sender: u64,
     /// The import's sequence number, from 0. A repeated number is skipped, and a gap is refused.

@@ -479,7 +479,7 @@ operations! {
         audit: acts::queue_event(Act::PurgeQueue, &c.namespace, &c.queue),
         access: Access::Queue(Manage, &c.queue),
     }
-    /// Lists the partitions that are down, so that messages without a key go to the others.
+    /// Lists the partitions that are down, so that messages without a key avoid them.
     46 AvoidPartitions {
         validate: validate::check_avoid_partitions(c),
         precheck: Ok(()),

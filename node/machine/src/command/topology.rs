@@ -55,8 +55,8 @@ pub struct QueueOptions {
     pub normal_priority: u32,
 }
 
-/// Makes `max_length` and `max_bytes` count only messages that wait for a consumer. `max_bytes`
-/// then counts only their bodies.
+/// Makes a queue's `max_length` and `max_bytes` count only ready messages, which wait for a
+/// consumer. `max_bytes` then counts only the bodies of those messages.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ReadyLimit {
     /// Set if the queue's length limit is 0. `QueueSettings::max_length` then holds 1, because a 0
@@ -125,7 +125,7 @@ pub struct RemoveQueue {
     pub if_empty: bool,
 }
 
-/// Which bindings of an exchange a message matches.
+/// The type of an exchange, which decides the bindings that a message matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum ExchangeKind {
@@ -248,8 +248,8 @@ pub struct Bind {
     pub remove: bool,
 }
 
-/// Which failures a transaction tolerates when it publishes to exchanges. A tolerated publish is
-/// skipped and reported, and the transaction is not refused.
+/// Which failures a transaction tolerates when it publishes to exchanges. After a tolerated
+/// failure, the transaction still commits, and its receipt lists the affected messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Tolerance {

@@ -81,8 +81,9 @@ pub struct Transact {
     /// runs. Since version 7.
     #[prost(message, repeated, tag = "20")]
     pub addresses: Vec<super::Address>,
-    /// Marks leases, by their index in `settle`, whose value in `reports` is the text of a failure.
-    /// If the leased message is a workflow step, the step fails. Since version 7.
+    /// The indexes in `settle` of the leases that report a failure. For these leases, the value in
+    /// `reports` is the text of the failure. If the leased message is a workflow step, the step
+    /// fails. Since version 7.
     #[prost(uint32, repeated, tag = "21")]
     pub failures: Vec<u32>,
     /// For each queue, the schema against which the leader validated the messages. Sorted by queue.
@@ -104,8 +105,9 @@ pub enum QuotaUse {
     Exempt = 2,
 }
 
-/// The result of an acknowledged message, or the progress of a message whose lease is extended. The
-/// report is ignored if the message has no id, or if the subscription keeps no statuses.
+/// A consumer's report on a message: the result when it acknowledges, or the progress when it
+/// extends the lease. The report is ignored if the message has no id, or if the subscription keeps
+/// no statuses.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Report {
     /// The index of the lease in [`Transact::settle`]. Its range must have exactly one message.
@@ -138,8 +140,8 @@ pub struct Cancel {
 }
 
 /// A parked message that a transaction removes from a subscription, where it then counts as done.
-/// Messages that the parked message blocked become deliverable again, and so do messages that were
-/// parked because they share its key.
+/// The removal also releases the messages that were blocked behind it, or parked because they share
+/// its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
     /// The queue's name.
@@ -235,7 +237,7 @@ pub struct LeaseRange {
     pub first_token: u64,
 }
 
-/// Leases that a transaction settles, whoever holds them.
+/// Leases that a transaction settles. The caller need not be the consumer that holds them.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SettleLease {
     /// The queue's name.

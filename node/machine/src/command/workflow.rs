@@ -36,8 +36,9 @@ pub struct Record {
     /// If that entry already exists, the run wakes up at once.
     #[prost(uint64, tag = "8")]
     pub seen: u64,
-    /// Depending on `then`: what the workflow run waits for, why it parks or fails, or its new seed
-    /// after a restart. A failure may include a stack trace, as in [`quorate_terms::failure`].
+    /// The meaning depends on `then`. For a suspend: what the workflow run waits for. For a park or
+    /// failure: the reason. For a restart: the run's new seed, from which it derives its ids. A
+    /// failure may include a stack trace, as in [`quorate_terms::failure`].
     #[prost(string, tag = "9")]
     pub text: String,
     /// The workflow run's result, or its new input if it restarts.
@@ -78,8 +79,8 @@ pub struct Entry {
     /// When the entry was appended to the journal, by replicated time. The state machine sets it.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// The name of a workflow operation with its occurrence number, such as `reserve#2`, or the
-    /// name of an event or a patch (a versioned code change).
+    /// For a workflow operation such as a step: its name and occurrence number, such as
+    /// `reserve#2`. Otherwise the name of an event or of a patch (a versioned code change).
     #[prost(string, tag = "3")]
     pub name: String,
     /// An input, a result or a signal's value.
@@ -89,7 +90,7 @@ pub struct Entry {
     #[prost(string, tag = "5")]
     pub error: String,
     /// The id of a signal, or of the message that a workflow step published. In a `Started` entry,
-    /// the run's seed.
+    /// the seed from which the run derives its ids.
     #[prost(string, tag = "6")]
     pub id: String,
     /// The queue that a workflow step's message was published to.
@@ -324,8 +325,8 @@ pub struct RunRef {
     pub position: u64,
 }
 
-/// The outcome of a workflow step whose message a consumer has handled. It is sent back to the
-/// calling run.
+/// The outcome of a workflow step that a queue's consumer has executed. It is sent back to the run
+/// that published the step.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StepOutcome {
     /// The calling workflow run.

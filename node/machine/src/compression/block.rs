@@ -7,8 +7,8 @@
 //!
 //! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum covers
 //! the decompressed bytes. The heads are an uncompressed copy of what the state machine needs from
-//! each message: the length of its body (varint), then the length (varint) and bytes of its fields
-//! other than the body and the content type.
+//! each message. A head starts with the length of the message's body (varint). Then come the length
+//! (varint) and bytes of all fields except the body and the content type.
 
 use bytes::{BufMut, Bytes};
 use prost::encoding::{DecodeContext, decode_key, decode_varint, encode_varint, skip_field};

@@ -98,6 +98,7 @@ fn messages_in_next_block(lengths: &[u32], block_bytes: usize) -> usize {
     lengths.iter().take_while(fits).count()
 }
 
+/// The sum of message lengths, in bytes.
 pub(crate) fn total(lengths: &[u32]) -> usize {
     lengths.iter().map(|length| *length as usize).sum()
 }

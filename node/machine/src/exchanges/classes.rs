@@ -3,8 +3,9 @@
 //!
 //! A class is a hash of the routing keys and of the headers that bindings match on. A new binding
 //! can match on an additional header. The source queue then appends that header to its
-//! `class_headers`, and each class splits into finer classes when its outbox is retried. Until the
-//! split, later dead letters wait in the coarser class, which preserves their order.
+//! `class_headers`, and each class splits into finer classes when its outbox is retried. Until that
+//! split, new dead letters still join the coarser class, so that they do not overtake those waiting
+//! there.
 
 use std::collections::BTreeSet;
 

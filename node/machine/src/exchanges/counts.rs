@@ -12,13 +12,14 @@ use crate::versions::OUTBOXES;
 /// last binding is removed.
 const COUNTED_FROM: u64 = 32;
 
-/// Reads the number of bindings under a key prefix, if it has a counter row. The read is not
-/// charged to the work budget. Earlier versions did not make it, and their Raft entries must cost
-/// the same when replayed.
+/// Reads the number of bindings under a key prefix, if the prefix has a counter row. The read is
+/// not charged to the work budget. Earlier format versions had no such read, and their Raft entries
+/// must cost the same when replayed.
 fn read_counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
     row::get_u64(tx.rows.uncharged_store(), &key::binding_count(prefix))
 }
 
+/// The number of bindings under a key prefix. Reads the counter row, or else counts their rows.
 pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreError> {
     read_counter(tx, prefix)?.map_or_else(
         || Ok(rows_under(&tx.rows, prefix, BINDINGS_MAX)?.len() as u64),

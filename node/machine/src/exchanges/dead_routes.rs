@@ -1,5 +1,5 @@
-//! Routes a dead letter, including along bindings that are stopped because their owners lack
-//! permission.
+//! Routes a dead letter through exchanges. Also finds the queues that it misses because a binding
+//! is *stopped*, which means that the binding's owners lack permission.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,10 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
 pub(crate) struct DeadRoutes {
+    /// The queues that are reachable through bindings whose owners have permission.
     pub working: Targets,
-    /// The queues, sorted by name, that are reachable only through stopped bindings: those whose
-    /// owners lack permission.
+    /// The queues that are reachable only through bindings whose owners lack permission, sorted by
+    /// name.
     pub stopped: Vec<String>,
     /// The headers that are matched by the bindings on the dead letter's path.
     pub headers: BTreeSet<String>,
@@ -29,7 +30,7 @@ impl DeadRoutes {
         let mut walk = Walk::of_dead_letter(tx, namespace);
         let working = walk.targets(tx, copy)?;
         let mut stopped = Vec::new();
-        if tx.version >= OUTBOXES && walk.has_met_stopped() {
+        if tx.version >= OUTBOXES && walk.has_skipped_unpermitted_binding() {
             walk = Walk::of_dead_letter(tx, namespace).ignoring_owners();
             let all = walk.targets(tx, copy)?;
             let others = all.iter().filter(|one| working.binary_search(one).is_err());

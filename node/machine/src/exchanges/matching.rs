@@ -24,7 +24,8 @@ pub(crate) fn lookup_key(kind: ExchangeKind, key: &str) -> &str {
     }
 }
 
-/// The lookup keys (under which bindings are stored) of all bindings that a routing key may match.
+/// The keys under which to look up bindings, in order to find every binding that may match this
+/// routing key.
 pub(super) fn candidate_lookup_keys(kind: ExchangeKind, key: &str) -> Vec<&str> {
     if kind != ExchangeKind::Topic {
         return vec![lookup_key(kind, key)];

@@ -89,8 +89,8 @@ pub(crate) fn remove_exchange<S: Store>(
     namespace: u32,
     name: &str,
 ) -> Result<(), StoreError> {
-    // This read is not charged to the work budget. Earlier versions did not make it, and their Raft
-    // entries must cost the same when replayed.
+    // This read is not charged to the work budget. Earlier format versions had no such read, and
+    // their Raft entries must cost the same when replayed.
     let charged_bytes =
         find(tx.rows.uncharged_store(), namespace, name)?.map_or(0, |row| row.charged_bytes);
     let counts = tx.namespace(namespace)?;

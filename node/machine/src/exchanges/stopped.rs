@@ -17,7 +17,7 @@ impl<'m> Missed<'m> {
     /// `None` if the finished first pass, `walk`, skipped no binding for lack of permission, or
     /// before version 7.
     pub(crate) fn after<S: Store>(tx: &Tx<'_, S>, namespace: u32, walk: &Walk<'_>) -> Option<Self> {
-        let applies = tx.version >= JOINS && walk.has_met_stopped();
+        let applies = tx.version >= JOINS && walk.has_skipped_unpermitted_binding();
         applies.then(|| Self(Walk::new(tx, namespace).ignoring_owners()))
     }
 

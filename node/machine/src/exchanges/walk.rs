@@ -81,7 +81,7 @@ impl<'m> Walk<'m> {
         }
     }
 
-    pub(super) fn has_met_stopped(&self) -> bool {
+    pub(super) fn has_skipped_unpermitted_binding(&self) -> bool {
         self.has_met_stopped
     }
 
@@ -91,6 +91,7 @@ impl<'m> Walk<'m> {
         self.headers
     }
 
+    /// Routes a message, and returns the queues that it reaches.
     pub(crate) fn targets<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
@@ -246,7 +247,8 @@ impl<'m> Walk<'m> {
         Ok((queues, by_headers))
     }
 
-    /// The bindings under a lookup key that are still permitted by their owners' grants.
+    /// Reads the bindings that are stored under a lookup key, and skips any binding whose owners
+    /// now lack permission.
     fn permitted_bindings<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,

@@ -5,8 +5,9 @@
 //! chunk is replaced by one chunk for each range of unmarked messages, which keep their positions.
 //! Compaction waits for open transactions, and for every subscription's cursor. A message that a
 //! subscription has not finished can be marked but not deleted: the subscription still delivers it,
-//! and its chunk stays. While an older chunk is still stored, retention deletes a newer chunk only
-//! after the newer one is indexed. Otherwise a replaced message could outlive its replacement.
+//! and its chunk stays. Retention does not delete an unindexed chunk while an older chunk is still
+//! stored. Otherwise a replaced message in the older chunk would never be marked, and could outlive
+//! its replacement.
 
 use std::collections::BTreeMap;
 
@@ -131,8 +132,9 @@ fn index_next_messages<S: Store>(
         .published_at_ms()
         .saturating_add(grace_period_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
-        // Recheck before the chunk's grace period ends, because that period shrinks if the
-        // namespace fills up. All logs recheck at the same time, so that they share one Raft entry.
+        // A new chunk is not compacted during its grace period. Recheck before that period ends,
+        // because it shrinks if the namespace fills up. All logs recheck at the same time, so that
+        // they share one Raft entry.
         let recheck_ms =
             (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
         return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
@@ -198,8 +200,8 @@ pub(crate) fn must_index<S: Store>(
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
-/// Resumes compaction of a chunk. Schedules the tombstone removal or rewrite that was skipped while
-/// a subscription or a pending dead letter needed the chunk.
+/// Resumes compaction of a chunk. While a subscription or a pending dead letter needs a chunk,
+/// compaction neither removes its tombstones nor rewrites it. This schedules that skipped work.
 pub(crate) fn resume<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -239,8 +241,9 @@ pub(crate) fn after_unpin<S: Store>(
 }
 
 /// By how many bytes a dead letter or other copy from this queue may exceed the byte quota.
-/// Compaction cannot free a chunk while a copy from it is waiting. If a full quota blocked that
-/// copy or the copies behind it, compaction could not free the space that they need.
+/// Compaction cannot free a chunk while a copy from it is waiting. Without this allowance, a full
+/// quota would cause a deadlock: the copies would wait for space, and compaction would wait for the
+/// copies.
 pub(crate) fn copy_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -275,9 +278,9 @@ fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
             && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
 }
 
-/// How long compaction leaves a new chunk alone. The period is shortened near the byte quota.
-/// Otherwise replaced records could use up the quota, or leave too little room for the largest
-/// batch.
+/// How long compaction leaves a new chunk alone. The period is shortened near the byte quota, so
+/// that replaced records are freed sooner. Otherwise they could use up the quota, or leave too
+/// little room for a batch of the maximum size.
 fn grace_period_ms<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -37,6 +37,7 @@ pub(crate) fn state<'t, S: Store>(
         .ok_or_else(|| StoreError(format!("{id:?} is not a log")))
 }
 
+/// Reads a chunk's log metadata, which must exist.
 pub(crate) fn info(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<LogChunk, StoreError> {
     row::get(rows, &key::log_row(id, LogRow::Chunk, chunk.first))?.ok_or_else(|| {
         StoreError(format!(

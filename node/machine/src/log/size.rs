@@ -1,7 +1,8 @@
 //! Measures a log as Kafka does: compressed, and without what compaction has removed. Since version
 //! 7.
 //!
-//! Each chunk has a fixed-point weight per byte, so the sums stay exact when compaction splits it.
+//! Each chunk stores its compression ratio as a fixed-point weight per uncompressed byte. When
+//! compaction splits a chunk, the sizes of the pieces therefore add up exactly.
 
 use super::{info, state};
 use crate::ops::log_settings;
@@ -29,8 +30,9 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     let settings = log_settings(&tx.rows, id)?.unwrap_or_default();
     let log = state(tx, id)?;
     if log.size.is_none() && log.indexed_to > 0 {
-        // Revisit the indexed chunks: version 6 chose chunks to rewrite only by the number of
-        // replaced messages, not by their size.
+        // Schedule another pass over the chunks that compaction has indexed. Version 6 chose chunks
+        // to rewrite only by their number of replaced messages, so it missed chunks in which a few
+        // large messages were replaced.
         tx.rows.put(&key::garbage_chunks(id), bytes::Bytes::new())?;
     }
     let uncounted_to = tx.queue(id)?.bytes_published;
@@ -149,8 +151,8 @@ pub(crate) fn chunk_info_if_measured<S: Store>(
 }
 
 /// The size that a log would have without its oldest chunk, as retention counts it. Chunks that are
-/// not compacted yet are left out. Counting them would make retention delete keys, although the log
-/// would fit its size limit after compaction.
+/// not compacted yet are left out. If they counted, retention could delete a key's latest message
+/// even though compaction alone would bring the log within its size limit.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
@@ -165,8 +167,8 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
             .saturating_sub(oldest.bytes_up_to(oldest.end()))
 }
 
-/// The age at which `chunk`, the log's first unindexed chunk, may be compacted. Returns 0 if a full
-/// segment of unindexed data follows the chunk.
+/// The age at which `chunk`, the log's first unindexed chunk, may be compacted. Returns 0 if the
+/// unindexed data after the chunk would fill a Kafka segment.
 pub(crate) fn min_compaction_age_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = size_contributions(queue, chunk, info);
