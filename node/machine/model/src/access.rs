@@ -160,8 +160,8 @@ impl Queue {
 
     /// Whether a subscription needs a batch, or retention keeps it.
     pub(crate) fn is_needed(&self, batch: &Together) -> bool {
-        // Without `until_done`, a batch is not kept for a subscription that has not scanned its
-        // messages yet.
+        // Messages that a subscription has not scanned yet keep their batch only if the retention
+        // policy has `until_done`.
         let waits = self.settings.retain.until_done;
         let is_left = |at: At| at != At::Done && (waits || at != At::Unseen);
         let is_open = |position: u64| self.subs.values().any(|sub| is_left(sub.row(position).at));

@@ -26,8 +26,9 @@ impl Queue {
 }
 
 impl Naive {
-    /// Recomputes each subscription's unused consumer credit. Call it before a publish. The limits
-    /// on ready messages exclude as many messages as this credit covers.
+    /// Recomputes each subscription's unused consumer credit. Call it before a publish. Messages
+    /// that fit in this credit are leased at once, so they do not count against the limits on ready
+    /// messages.
     pub(crate) fn update_free_credit(&mut self) {
         for queue in self
             .queues
@@ -49,8 +50,9 @@ impl Naive {
     /// that it stopped early, the model stops after the same number of messages.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
-        // Start each subscription that still has messages to assign at a count of 0. The count
-        // stays 0 unless the real state machine reports assignments for that subscription.
+        // `given` limits how many messages each subscription leases. If an earlier Raft entry left
+        // a subscription's leasing unfinished, its limit is 0 unless the real state machine reports
+        // progress.
         given.extend(
             self.unassigned
                 .iter()
@@ -95,9 +97,8 @@ impl Naive {
 }
 
 impl Sub {
-    /// The subscription's consumers, with their credit. A standby consumer has no credit. After a
-    /// seek or purge, neither does a consumer that has not moved to the subscription's new state
-    /// yet.
+    /// The subscription's consumers, with their credit. Two kinds get no credit: standby consumers,
+    /// and consumers that have not yet moved to the subscription's new state after a seek or purge.
     fn consumer_credits(&self, all: &BTreeMap<u64, Consumer>) -> Vec<ConsumerCredit> {
         let own = || {
             all.iter()
@@ -206,7 +207,8 @@ impl Sub {
         Some((position, taker.0))
     }
 
-    /// How many more messages a consumer may take, until its byte credit runs out.
+    /// How many more messages a consumer may take. This is 0 if its byte credit is used up, or if
+    /// it holds a message that is suspected of crashing consumers.
     fn free_slots(
         &self,
         sizes: &Sizes,
@@ -246,8 +248,8 @@ impl Sub {
         });
     }
 
-    /// Finds the first eligible consumer that holds a key with another available message, and
-    /// leases that message to it. Returns whether a message was leased.
+    /// Gives a consumer the next available message of a key that it already holds. Only the first
+    /// eligible consumer is served. Returns whether a message was leased.
     fn assign_from_held_key(
         &mut self,
         sizes: &Sizes,

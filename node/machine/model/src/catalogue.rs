@@ -257,7 +257,7 @@ impl Naive {
     pub(crate) fn copy_placement(&mut self, shard: u32, placement: &Placement, from: u64) {
         let name = &placement.name;
         if placement.was_split && placement.shards != [shard] && self.spaces.contains_key(name) {
-            self.release(&[name.clone()].into());
+            self.hand_over_namespaces(&[name.clone()].into());
         }
         let local = self.space(&placement.name).ok();
         if shard == 0 && local.is_some() {

@@ -70,8 +70,8 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
 }
 
 /// Tells the model which obsolete rows the real state machine has not garbage-collected yet. While
-/// a queue has any, its first stored position is not compared. Rows left by a deleted queue make a
-/// tick due at once.
+/// a queue has such rows, its first stored position is not compared. If a deleted queue has left
+/// rows, the model expects a tick to be due at once.
 pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let table = Table::Garbage as u8;
     let mut from = vec![table];
@@ -228,7 +228,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         let namespace = bound.as_deref().unwrap_or(namespace);
         let queue_name = QueueName { namespace, name };
         compare_subs(store, naive, queue_name, queue)?;
-        compare_log(store, queue_name, queue)?;
+        compare_stored_messages(store, queue_name, queue)?;
         crate::workflows::compare::runs(store, namespace, name, queue)?;
         let declared = read::declared(store, namespace, name).map_err(read_error)?;
         let default = queue.subs.get("default").map(|sub| sub.id);
@@ -686,7 +686,7 @@ fn compare_traces(
 }
 
 /// Compares a queue's stored and missing messages, from the first position on.
-fn compare_log(
+fn compare_stored_messages(
     store: &impl Read,
     QueueName { namespace, name }: QueueName<'_>,
     queue: &Queue,

@@ -245,9 +245,9 @@ impl Naive {
         result
     }
 
-    /// Waiting dead letters that are routed alike form a routing class and share an outbox. Among
-    /// the classes that refine this dead letter's class, returns the least specific one that
-    /// already has an outbox.
+    /// Waiting dead letters that are routed alike form a routing class and share an outbox. A class
+    /// that considers more headers is finer. Looks at the classes finer than this dead letter's
+    /// current class, and returns the coarsest one that already has an outbox.
     pub(crate) fn existing_outbox_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
         let names = &self
             .queues
@@ -269,8 +269,9 @@ impl Naive {
         finer.pop()
     }
 
-    /// Returns a result if the dead letter cannot be routed yet and must wait. It waits in an
-    /// outbox for dead letters that are routed alike, unless the cause blocks all dead letters.
+    /// Decides whether a dead letter must wait, and in which outbox. Returns `None` if it need not
+    /// wait. It waits with the dead letters that are routed alike, unless the cause, `why`, blocks
+    /// all dead letters.
     fn wait_result_if_blocked(
         &mut self,
         one: &Unsent,

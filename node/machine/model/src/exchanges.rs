@@ -66,6 +66,8 @@ impl Topology {
         self.bindings.iter().any(|(one, _)| one.source == name)
     }
 
+    /// Removes the bindings that `is_gone` selects, and each auto-delete exchange that thereby
+    /// loses its last binding.
     pub(crate) fn unbind(&mut self, is_gone: impl Fn(&Binding) -> bool) {
         for (gone, _) in self
             .bindings
@@ -472,8 +474,8 @@ impl Naive {
         self.publish_to(namespace, name, &messages, 0)
     }
 
-    /// Finds the messages that missed a queue because a binding's owners lack permission, and
-    /// returns their indexes, counted from `first`. If there are any, this fails unless the command
+    /// Finds the messages that missed a queue because a binding's owners lack permission. Returns
+    /// their indexes, counted from `first`. Such a message makes the call fail, unless the command
     /// tolerates rejections.
     fn indexes_lost_to_stopped_bindings(
         &self,

@@ -21,8 +21,8 @@ impl Unsent {
         self.routed.is_some() && self.dead_letter.is_none()
     }
 
-    /// Clones this pending copy, keeping its source, to carry `messages` that an exchange has
-    /// already routed to `queue`.
+    /// Builds a pending copy with the same source as this one. It carries `messages`, which an
+    /// exchange has already routed to `queue`.
     pub(crate) fn copy_for_routed_queue(&self, queue: &str, messages: &[Message]) -> Self {
         Self {
             routed: Some((messages.to_vec(), queue.into())),

@@ -220,7 +220,7 @@ pub(crate) fn parse_action(given: i32) -> Result<Action, Refusal> {
     Ok(action)
 }
 
-pub(crate) fn check_selector(given: &Selector) -> Result<Selector, Refusal> {
+pub(crate) fn resolve_selector(given: &Selector) -> Result<Selector, Refusal> {
     require(
         given.to_position == 0 || given.from_position <= given.to_position,
         "selector",

@@ -266,7 +266,7 @@ impl Naive {
             match if is_behind {
                 CopyResult::Blocked(Blocked::Unspecified)
             } else {
-                self.send(&next, &next.owners)
+                self.try_send_copy(&next, &next.owners)
             } {
                 CopyResult::Blocked(why) if self.has_outboxes => self.move_to_outbox(next, why),
                 CopyResult::WaitsWithClass(..) => self.move_to_outbox(next, Blocked::Unspecified),
@@ -290,11 +290,11 @@ impl Naive {
         self.unsent.extend(given_up);
     }
 
-    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
+    pub(crate) fn try_send_copy(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
         let sent = match &one.dead_letter {
             _ if one.routed.is_some() => self.retry_routed_copy(one),
             Some(to) => self.send_dead_letter(one, to, owners),
-            None => self.send_by_rule(one, owners),
+            None => self.send_by_forward_rule(one, owners),
         };
         if sent != CopyResult::Queued && !one.is_published() {
             self.forwarded.push((one.from.2, sent.failure_reason()));
@@ -307,7 +307,7 @@ impl Naive {
         sent
     }
 
-    fn send_by_rule(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
+    fn send_by_forward_rule(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
         let (namespace, to) = parts(&one.to);
         if !owners
             .iter()

@@ -40,8 +40,9 @@ pub struct Unsent {
     /// Whether the routed messages must be stored one at a time. That is needed when a message's
     /// body is shared between target queues.
     pub(crate) singly: bool,
-    /// Identifies the separate outbox in which the copy waits, if any. Copies that are routed alike
-    /// share such an outbox, and so do copies that a queue rejects as invalid.
+    /// Identifies the separate outbox in which the copy waits, if any. There is one such outbox for
+    /// each group of copies that are routed alike, and one for the copies that a queue rejects as
+    /// invalid.
     pub(crate) class: Option<String>,
     /// Whether the copy has had to wait because no route matched it.
     pub(crate) has_waited: bool,

@@ -19,7 +19,7 @@ pub(crate) enum Hint {
     /// messages from this number on, they did not fit in the Raft entry's work budget.
     RelayedUpTo(u64),
     /// A relay command tried to deliver batches ahead of blocked ones. Only the batches with these
-    /// sequence numbers fitted in the quota and the Raft entry's work budget.
+    /// relay sequence numbers fitted in the quota and the Raft entry's work budget.
     Overtaken(Vec<u64>),
 }
 

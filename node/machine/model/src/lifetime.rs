@@ -32,7 +32,8 @@ impl Declared {
             && strategies.all(|label| label.value == "at-most-once")
     }
 
-    /// Whether the queue's AMQP argument, or else its policy, says to park rejected messages.
+    /// Whether `x-quorate-on-reject` says to park rejected messages. The queue's AMQP argument
+    /// takes precedence over its policy.
     pub(crate) fn parks_rejects(&self) -> bool {
         let find = |name| self.options.labels.iter().find(|label| label.name == name);
         let setting =
@@ -105,7 +106,7 @@ impl Naive {
 
     pub(crate) fn renew_queue(&mut self, namespace: &str, name: &str) -> Outcome {
         let id = self.queue(namespace, name)?.id;
-        self.update_lifetime(id, false);
+        self.update_expiry_or_auto_delete(id, false);
         Ok(Reply::Done)
     }
 
@@ -162,7 +163,7 @@ impl Naive {
         })
     }
 
-    pub(crate) fn update_lifetime(&mut self, id: u64, had_consumer: bool) {
+    pub(crate) fn update_expiry_or_auto_delete(&mut self, id: u64, had_consumer: bool) {
         let is_unused = self.active_consumers(id).count() == 0;
         let declared = &mut self
             .queues

@@ -122,8 +122,8 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Refills the rate limit's empty token buckets that are due: the one that the real state
-    /// machine reports in `step`, or else all of them.
+    /// Refills the rate limit's token buckets that are empty and due for a refill. If the real
+    /// state machine reported a `step`, refills only the bucket that the step names.
     pub(crate) fn refill(&mut self, step: Option<Step>) {
         for sub in self
             .queues

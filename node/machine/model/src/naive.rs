@@ -75,8 +75,8 @@ pub struct Message {
     pub is_lost: bool,
     /// Whether a forward rule published the message, in a Raft entry of format version 2 or later.
     pub was_forwarded: bool,
-    /// The bytes counted against the queue's limit on ready bytes: the body size, if the queue had
-    /// that limit when the message was published.
+    /// How many bytes the message counts against the queue's limit on ready messages. This is the
+    /// body size if the queue had that limit when the message was published.
     pub limited_bytes: u64,
 }
 
@@ -205,8 +205,8 @@ pub struct Sub {
     pub options: SubOptions,
     /// Whether the subscription has ever had a rate or concurrency limit.
     pub had_limits: bool,
-    /// The rate limit's token buckets, by tenant: when each is full again, in nanoseconds, and
-    /// until when it counts as empty.
+    /// The rate limit's token buckets, by tenant. Each has two times: when the bucket is full
+    /// again, in nanoseconds, and until when it counts as empty, in milliseconds.
     pub buckets: BTreeMap<u64, (u128, Option<u64>)>,
     /// The statuses of finished messages, by message id.
     pub statuses: BTreeMap<String, crate::status::Record>,
@@ -480,8 +480,8 @@ pub struct Naive {
     /// The lower bound for new positions, lease tokens and KV versions, raised after a data loss so
     /// that none is reused.
     pub(crate) numbers_from: u64,
-    /// For the fairness check: maps each subscription that is waiting to scan its backlog to the
-    /// first other subscription that was scanned in the meantime.
+    /// For the check that subscriptions take turns at scanning new messages. Maps each waiting
+    /// subscription to the first other subscription that got a turn while it waited.
     pub(crate) passed_over: BTreeMap<(u64, u32), (u64, u32)>,
 }
 

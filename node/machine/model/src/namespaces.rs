@@ -42,6 +42,7 @@ pub struct Held {
     pub producers: u64,
 }
 
+/// Refuses a total above the quota. A quota of 0 is unlimited.
 pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(), Refusal> {
     if quota > 0 && would_be > quota {
         Err(Refusal::QuotaReached { what, limit: quota })

@@ -54,8 +54,8 @@ impl Naive {
             .fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
     }
 
-    /// Counts the copies that wait until this target queue has space. Only copies from clients'
-    /// fan-out publishes count.
+    /// Counts the copies that wait for space in this target queue. Includes only copies from a
+    /// client's publish to several queues (a fan-out), not dead letters.
     pub(crate) fn inbound_copy_count(&self, queue: u64) -> u64 {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
         all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none())
@@ -133,9 +133,9 @@ impl Naive {
         });
     }
 
-    /// Marks the waiting copies of a purged queue's messages, so that forwarding is tried only once
-    /// more.
-    pub(crate) fn purge_pending(&mut self, queue: u64) {
+    /// Marks the waiting copies of a purged queue's messages, so that each is dropped if its next
+    /// attempt fails.
+    pub(crate) fn mark_pending_copies_purged(&mut self, queue: u64) {
         let all = self
             .outboxes
             .values_mut()
@@ -161,14 +161,14 @@ impl Naive {
             });
             let limit = step.map_or(all, |step| step.end);
             if limit > 0 {
-                self.drain(id, limit);
+                self.retry_outbox(id, limit);
             } else if nth == 0 && self.has_outboxes {
                 self.record_mismatch(format!("outbox {id} is due, and was not tried"));
             }
         }
     }
 
-    fn drain(&mut self, id: u64, limit: u64) {
+    fn retry_outbox(&mut self, id: u64, limit: u64) {
         let Some(mut outbox) = self.outboxes.remove(&id) else {
             return;
         };
@@ -205,7 +205,7 @@ impl Naive {
                 has_waited: true,
                 ..one.clone()
             };
-            match self.send(one, &owners) {
+            match self.try_send_copy(one, &owners) {
                 CopyResult::WaitsWithClass(why, class) if keeps => {
                     self.move_to_outbox(aside(class), why)
                 }

@@ -57,24 +57,24 @@ impl Sub {
     }
 
     /// Whether the message at `position` is on its last allowed attempt.
-    pub(crate) fn is_exhausted(&self, position: u64) -> bool {
+    pub(crate) fn is_on_last_attempt(&self, position: u64) -> bool {
         self.settings.max_attempts > 0 && self.row(position).attempt >= self.settings.max_attempts
     }
 
     /// Counts a failed attempt. Requeues the message, or gives up on it if no attempts are left.
     pub(crate) fn fail(&mut self, position: u64, to: At, now_ms: u64) -> Disposition {
         self.counts.failed += 1;
-        if !self.is_exhausted(position) {
+        if !self.is_on_last_attempt(position) {
             let row = self.row_mut(position);
             row.attempt = row.attempt.saturating_add(1);
             row.deaths = 0;
             return self.requeue(position, to, now_ms);
         }
-        self.exhaust(position, now_ms)
+        self.apply_on_exhausted(position, now_ms)
     }
 
     /// Counts the death of the consumer that held a message. Requeues the message, or gives up on
-    /// it once it reaches its limit.
+    /// it after `max_deaths` deaths.
     pub(crate) fn count_consumer_death(&mut self, position: u64, now_ms: u64) -> Disposition {
         if self.row(position).is_suspect() {
             self.record_reason(position, "its consumer died", now_ms);
@@ -83,10 +83,10 @@ impl Sub {
         if self.row(position).deaths < self.settings.max_deaths {
             return self.requeue(position, At::Ready, now_ms);
         }
-        self.exhaust(position, now_ms)
+        self.apply_on_exhausted(position, now_ms)
     }
 
-    fn exhaust(&mut self, position: u64, now_ms: u64) -> Disposition {
+    fn apply_on_exhausted(&mut self, position: u64, now_ms: u64) -> Disposition {
         let on_exhausted = self.settings.on_exhausted();
         let is_over = on_exhausted == OnExhausted::Block && self.row(position).is_expired(now_ms);
         if on_exhausted != OnExhausted::Discard && !is_over {
@@ -246,7 +246,7 @@ impl Naive {
             !queue.settings.workflow() || action != Action::Discard,
             "queue",
         )?;
-        let selector = fields::check_selector(&command.selector)?;
+        let selector = fields::resolve_selector(&command.selector)?;
         let is_overtaken = self.sub_of(id, sub).has_overtaken_parked(&selector);
         fields::require(action != Action::Redrive || !is_overtaken, "selector")?;
         let mut job = Job {

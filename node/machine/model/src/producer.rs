@@ -28,8 +28,8 @@ pub struct Producer {
     pub look_at_ms: u64,
     /// The queue id and position of every message that the session published, by sequence number.
     pub receipts: BTreeMap<u64, (u64, u64)>,
-    /// By producer sequence number, for messages relayed to another partition: the relay sequence
-    /// numbers that their command used.
+    /// Maps the sequence number of each message that was relayed to another partition to the range
+    /// of relay numbers that its command used.
     pub relayed: BTreeMap<u64, Span>,
     /// The producer has acknowledged the transaction receipts up to this sequence number.
     pub transactions_acked: u64,

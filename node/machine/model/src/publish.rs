@@ -17,7 +17,7 @@ use crate::partitions::{Placing, Transit};
 use crate::workflows::Run;
 
 impl Naive {
-    pub(crate) fn open(&mut self, command: &OpenProducer) -> Outcome {
+    pub(crate) fn open_producer(&mut self, command: &OpenProducer) -> Outcome {
         let ttl_ms = fields::check_open_producer(command)?;
         let namespace = self.space(&command.namespace)?.id;
         let name = command.session.as_str();
@@ -234,8 +234,8 @@ impl Queue {
         Ok(positions)
     }
 
-    /// Marks the messages that a subscription has not scanned yet, as the real state machine
-    /// reports them.
+    /// Marks messages as not yet scanned by a subscription, if the real state machine reports that
+    /// it postponed the scan.
     fn mark_unscanned(&mut self, told: &mut Option<Vec<Step>>) {
         let id = self.id;
         let next = self.next_position();

@@ -284,7 +284,7 @@ impl Naive {
             sub.parked_keys.clear();
         }
         queue.is_unswept = true;
-        self.purge_pending(id);
+        self.mark_pending_copies_purged(id);
         for (name, before) in subs {
             // A purge gives the subscription a new id. Consumers that hold leases keep them and
             // switch at once. The others switch later, possibly over several Raft entries.

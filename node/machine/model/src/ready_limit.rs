@@ -9,8 +9,8 @@ use quorate_machine::work::{Kind, Step};
 use crate::naive::{At, Naive, Queue, Row, Sub, take_step};
 
 impl Queue {
-    /// The queue's length and byte limits that count all unfinished messages, not only ready ones.
-    /// 0 means no limit.
+    /// The queue's length and byte limits on all unfinished messages. 0 means no limit. Both are 0
+    /// if the queue's limits count only ready messages.
     pub(crate) fn total_limits(&self) -> (u64, u64) {
         if self.declared.options.ready_limit.is_some() {
             (0, 0)
@@ -19,7 +19,8 @@ impl Queue {
         }
     }
 
-    /// The length and byte limits on ready messages, if the queue has this overflow policy.
+    /// The length and byte limits on ready messages, if the queue has such limits and its overflow
+    /// policy is `on_full`.
     fn ready_limits(&self, on_full: OnFull) -> Option<(u64, u64)> {
         let ready = self
             .declared

@@ -10,13 +10,13 @@ use crate::fields;
 use crate::naive::{At, Consumer, Naive, Sub, invalid, take_step};
 use crate::namespaces::check;
 
-/// The credit limit for a consumer with several leases in one ordered sequence. One requeue may
-/// revoke all of those leases at once.
+/// The maximum credit where a consumer can hold several messages that are ordered among each other.
+/// Requeueing one message may revoke all those leases at once, and this limit bounds that work.
 const TOTAL_CREDIT_MAX: u32 = 768;
 
 impl Sub {
     /// The credit that a consumer is granted when it requests `credit`.
-    fn credit(&self, credit: u32) -> u32 {
+    fn granted_credit(&self, credit: u32) -> u32 {
         let go_back_together = match self.order() {
             Order::Total => true,
             Order::Key => self.settings.per_key_inflight > 1,
@@ -53,7 +53,7 @@ impl Naive {
         let sub_id = sub.id;
         let settings = sub.settings;
         let is_workflow = sub.is_workflow;
-        let credit = sub.credit(command.credit);
+        let credit = sub.granted_credit(command.credit);
         let is_it = |row: &Consumer| row.namespace == space.id && row.session == command.session;
         let known = self
             .consumers
@@ -127,7 +127,7 @@ impl Naive {
             .into_iter()
             .map(|position| sub.lease(position))
             .collect();
-        self.update_lifetime(queue_id, was_active);
+        self.update_expiry_or_auto_delete(queue_id, was_active);
         self.attached_once.extend(command.once.then_some(consumer));
         Ok(Reply::Attached(Attached {
             consumer,
@@ -150,7 +150,7 @@ impl Naive {
         }
     }
 
-    /// The consumers whose requests to park a message discard the message instead.
+    /// The consumers that attached with `discards`: a message that they park is discarded instead.
     pub(crate) fn discarding_consumers(&self) -> Vec<u64> {
         let parks = |id| {
             self.queues
@@ -164,7 +164,7 @@ impl Naive {
             .collect()
     }
 
-    fn current_consumer(
+    fn unfenced_consumer(
         &mut self,
         consumer: u64,
         generation: u64,
@@ -182,13 +182,13 @@ impl Naive {
         Ok(row)
     }
 
-    pub(crate) fn credit(&mut self, command: &Credit) -> Outcome {
+    pub(crate) fn set_credit(&mut self, command: &Credit) -> Outcome {
         fields::check_credit(command.credit)?;
-        let row = self.current_consumer(command.consumer, command.generation)?;
+        let row = self.unfenced_consumer(command.consumer, command.generation)?;
         let queue = row.queue;
         let sub = row.sub;
-        let credit = self.sub_of(queue, sub).credit(command.credit);
-        let row = self.current_consumer(command.consumer, command.generation)?;
+        let credit = self.sub_of(queue, sub).granted_credit(command.credit);
+        let row = self.unfenced_consumer(command.consumer, command.generation)?;
         row.credit = credit;
         row.away = command.away();
         Ok(Reply::Done)
@@ -200,7 +200,7 @@ impl Naive {
             generation,
             died,
         } = *command;
-        let row = self.current_consumer(consumer, generation)?;
+        let row = self.unfenced_consumer(consumer, generation)?;
         let queue = row.queue;
         let number = row.sub;
         let now_ms = self.now_ms;
@@ -226,7 +226,7 @@ impl Naive {
             .remove(&consumer)
             .is_some_and(|row| row.role != Role::Passive);
         self.effects.push(Effect::Ended { consumer });
-        self.update_lifetime(queue, was_active);
+        self.update_expiry_or_auto_delete(queue, was_active);
         Ok(Reply::Done)
     }
 
@@ -258,8 +258,8 @@ impl Naive {
             self.record_mismatch("nothing was released of what ended consumers hold".into());
         }
         // A tick also cleans up ended consumers whose subscription was deleted. The real state
-        // machine handles at least one consumer per tick, so a tick that reports none has none
-        // left.
+        // machine handles at least one consumer per tick. So if it reported no released leases, it
+        // has finished that cleanup too.
         if steps == 0 {
             self.left_behind.clear();
         }

@@ -11,7 +11,7 @@ use crate::naive::{At, Naive, Sub};
 
 /// What a subscription needs from the rest of the state to settle leases.
 pub(crate) struct SettleContext {
-    /// The consumers for which parking a message discards it instead.
+    /// The consumers that attached with `discards`: a message that they park is discarded instead.
     discarding: Vec<u64>,
     /// Whether the Raft entry has format version 6 or later.
     is_current: bool,
@@ -54,7 +54,7 @@ impl Naive {
                         refusal,
                     });
                 }
-                (Ok(()), Some(last)) if last_was_valid && extends_range(last, range) => {
+                (Ok(()), Some(last)) if last_was_valid && can_merge_ranges(last, range) => {
                     last.count += range.count
                 }
                 (Ok(()), _) => joined.push(*range),
@@ -91,7 +91,7 @@ impl Naive {
     }
 }
 
-fn extends_range(last: &SettleRange, next: &SettleRange) -> bool {
+fn can_merge_ranges(last: &SettleRange, next: &SettleRange) -> bool {
     // Ranges with different failure reasons can still be merged, unless they are retries or parks.
     // No other outcome uses the reason.
     let has_a_reason = matches!(next.outcome(), To::Retry | To::Park);

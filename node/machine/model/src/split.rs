@@ -100,13 +100,13 @@ impl Naive {
             if self.splitting.is_release_postponed || split.state() != SplitState::Copying {
                 return Err(Refusal::Postponed);
             }
-            self.release(&split.names().map(Into::into).collect());
+            self.hand_over_namespaces(&split.names().map(Into::into).collect());
         }
         self.splitting.ended = target;
         Ok(Reply::Done)
     }
 
-    pub(crate) fn release(&mut self, names: &BTreeSet<String>) {
+    pub(crate) fn hand_over_namespaces(&mut self, names: &BTreeSet<String>) {
         let ids = BTreeSet::from_iter(names.iter().map(|name| self.spaces[name].id));
         let mut released = self.clone();
         released.splitting = Splitting::default();

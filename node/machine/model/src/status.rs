@@ -57,7 +57,7 @@ impl Sub {
 
     /// Stores the result or progress that a consumer sent with a settle. Call after the range was
     /// settled.
-    pub(crate) fn report(&mut self, range: &SettleRange, value: &Bytes) {
+    pub(crate) fn store_result_or_progress(&mut self, range: &SettleRange, value: &Bytes) {
         let position = range.first_position;
         if !self.keeps_status(position) {
             return;

@@ -416,7 +416,7 @@ impl Naive {
         queue.subs.retain(|_, row| row.id != sub);
         queue.is_unswept = true;
         self.end_consumers(queue_id, Some(sub));
-        self.update_lifetime(queue_id, false);
+        self.update_expiry_or_auto_delete(queue_id, false);
         Ok(Reply::Done)
     }
 

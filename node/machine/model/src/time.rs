@@ -34,7 +34,7 @@ struct Due {
 
 impl Naive {
     pub(crate) fn tick(&mut self) -> Outcome {
-        let due = self.due();
+        let due = self.due_timers();
         match self.told.is_some() {
             true => self.replay_tick(due),
             false => {
@@ -55,7 +55,7 @@ impl Naive {
     }
 
     /// All timers that are due by now, in order.
-    fn due(&self) -> Vec<Due> {
+    fn due_timers(&self) -> Vec<Due> {
         let now_ms = self.now_ms;
         let mut due: Vec<Due> = Vec::new();
         for queue in self.queues.values() {
@@ -63,10 +63,10 @@ impl Naive {
                 queue
                     .declared
                     .expires_at_ms
-                    .map(|time_ms| queue.due(time_ms, Kind::Unused, 0)),
+                    .map(|time_ms| queue.timer(time_ms, Kind::Unused, 0)),
             );
             for sub in queue.subs.values() {
-                due.extend(sub.open().filter_map(|row| sub.due(row)));
+                due.extend(sub.open().filter_map(|row| sub.next_timer(row)));
             }
             for position in queue
                 .batches
@@ -75,20 +75,20 @@ impl Naive {
             {
                 let message = queue.message(position);
                 if let Some(time_ms) = message.expires_ms().filter(|_| message.expiry_is_ahead) {
-                    due.push(queue.due(time_ms, Kind::Expiry, position));
+                    due.push(queue.timer(time_ms, Kind::Expiry, position));
                 }
             }
             due.extend(
                 queue
                     .run_expiries()
-                    .map(|time_ms| queue.due(time_ms, Kind::Runs, 0)),
+                    .map(|time_ms| queue.timer(time_ms, Kind::Runs, 0)),
             );
-            due.extend(queue.cut_check_ms.map(|at| queue.due(at, Kind::Cut, 0)));
+            due.extend(queue.cut_check_ms.map(|at| queue.timer(at, Kind::Cut, 0)));
             for batch in queue.batches.iter().filter(|batch| !batch.is_past) {
                 due.extend(
                     queue
                         .too_old_ms(batch)
-                        .map(|time_ms| queue.due(time_ms, Kind::Retain, 0)),
+                        .map(|time_ms| queue.timer(time_ms, Kind::Retain, 0)),
                 );
             }
         }
@@ -316,8 +316,8 @@ impl Naive {
         }
     }
 
-    /// Checks that no subscription's backlog is scanned a second time while another still waits for
-    /// its first scan.
+    /// Checks that subscriptions take turns at scanning: none gets a second turn while another
+    /// still waits for its first.
     fn check_scan_fairness(&mut self, of: (u64, u32)) {
         let before = std::mem::take(&mut self.passed_over);
         let subs = self
@@ -370,7 +370,7 @@ impl Naive {
             }),
             _ => {
                 let sub = queue.and_then(|queue| queue.subs.values().find(|sub| sub.id == due.sub));
-                sub.is_some_and(|sub| sub.due(sub.row(due.first)) == Some(due))
+                sub.is_some_and(|sub| sub.next_timer(sub.row(due.first)) == Some(due))
             }
         }
     }
@@ -503,7 +503,7 @@ impl Naive {
 }
 
 impl Queue {
-    fn due(&self, time_ms: u64, kind: Kind, first: u64) -> Due {
+    fn timer(&self, time_ms: u64, kind: Kind, first: u64) -> Due {
         Due {
             time_ms,
             kind,
@@ -548,7 +548,7 @@ impl Queue {
 
 impl Sub {
     /// The next timer of a message in this subscription, other than its TTL expiry.
-    fn due(&self, row: &Row) -> Option<Due> {
+    fn next_timer(&self, row: &Row) -> Option<Due> {
         let (time_ms, kind) = match row.at {
             At::Leased { deadline_ms, .. } => (deadline_ms, Kind::Lease),
             At::Retrying { at_ms } => (at_ms, Kind::Retry),
@@ -569,7 +569,8 @@ impl Sub {
     }
 
     /// Expires a lease. If the message is requeued or its key is parked, the leases of messages
-    /// ordered after it end too. Those past their deadline expire, and the rest are revoked.
+    /// ordered after it end too. Such a lease expires if its deadline has passed, and is revoked
+    /// otherwise.
     fn expire_lease(
         &mut self,
         position: u64,
@@ -618,7 +619,7 @@ impl Sub {
             Away::Lost => return self.count_consumer_death(position, now_ms),
             Away::Unheard => return self.requeue(position, At::Ready, now_ms),
         }
-        if self.is_exhausted(position) {
+        if self.is_on_last_attempt(position) {
             self.record_reason(position, LEASE_EXPIRED, now_ms);
         }
         self.fail(position, At::Ready, now_ms)

@@ -49,7 +49,7 @@ impl Naive {
             }
         }
         fields::check_transaction_size(command)?;
-        self.check_local_keys(command)?;
+        self.check_kv_and_lease_partitioning(command)?;
         let published = command.publish.iter().map(|it| &it.queue);
         for queue in published.chain(command.joins.iter().map(|it| &it.queue)) {
             self.check_validated(command, queue, &[])?;
@@ -123,7 +123,7 @@ impl Naive {
             }
         }
         let mut done = Transacted::default();
-        self.record_and_publish(command, &mut done)?;
+        self.update_journal_and_publish(command, &mut done)?;
         let is_continued = |key: &str| {
             let first = command.joins.iter().find(|join| join.key == key);
             first.is_some_and(|it| [JoinKind::Child, JoinKind::Signal].contains(&it.kind()))
@@ -150,7 +150,7 @@ impl Naive {
         Ok(done)
     }
 
-    fn record_and_publish(
+    fn update_journal_and_publish(
         &mut self,
         command: &Transact,
         done: &mut Transacted,
@@ -166,7 +166,7 @@ impl Naive {
             for address in address.iter_mut().filter(|it| it.kind().needs_caller()) {
                 address.caller.clone_from(&caller);
             }
-            self.with_address(address, |own| own.publish_part(command, nth, done))?;
+            self.with_address(address, |own| own.publish_nth_batch(command, nth, done))?;
         }
         Ok(())
     }
@@ -209,7 +209,7 @@ impl Naive {
         }
     }
 
-    fn publish_part(
+    fn publish_nth_batch(
         &mut self,
         command: &Transact,
         nth: u32,
@@ -346,7 +346,8 @@ impl Naive {
         let reason = (lease.range.reason as usize)
             .checked_sub(1)
             .and_then(|at| command.reasons.get(at));
-        // If no workflow run waits for a reported failure, the message is parked instead.
+        // If the consumer reports a failure but no workflow run waits for this message, park the
+        // message, with the failure as the reason.
         let (outcome, reason) = match &report {
             Some(Err(error)) if !is_awaited => (To::Park.into(), Some(error)),
             _ => (lease.range.outcome, reason),
@@ -363,7 +364,7 @@ impl Naive {
             &mut effects,
         );
         if let Some(Ok(value)) = &report {
-            sub.report(&lease.range, value);
+            sub.store_result_or_progress(&lease.range, value);
         }
         let (queue, sub) = sub.ids();
         if let Some(report) = report.filter(|_| lease.range.outcome() == To::Ack) {

@@ -58,7 +58,7 @@ impl Naive {
     }
 
     /// Whether the owner of an exchange or binding has any of these permissions. A deleted owner
-    /// keeps its last grants, but only for permissions that the deleting user also has.
+    /// keeps each of its last permissions only if the user who deleted it has that permission too.
     pub(crate) fn is_topology_owner_permitted(
         &self,
         owner: u64,

@@ -82,7 +82,7 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             fields::parse_action(one.action)?;
             let longest = one.selector.key.as_ref().map_or(0, |key| key.len());
             require(longest <= MESSAGE_KEY_BYTES_MAX, "selector")?;
-            fields::check_selector(&one.selector).map(drop)
+            fields::resolve_selector(&one.selector).map(drop)
         }
         Op::PutLayout(_) | Op::PlaceNamespace(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => {
             crate::catalogue::validate(op)

@@ -73,8 +73,8 @@ pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
     require(join.kind() != JoinKind::Wait || is_timer, "message")
 }
 
-/// Why a `Join` conflicts with the stored fan-in or event, if it does. `record` is `None` if the
-/// key's value is neither.
+/// Why a `Join` conflicts with the stored fan-in or event, if it does. `record` is `None` if the KV
+/// key holds some other value.
 fn find_conflict(join: &Join, record: Option<&Record>) -> Option<String> {
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let problem = match record.filter(|record| record.children().is_some() == is_fan_in) {
@@ -111,7 +111,10 @@ impl Naive {
         let mut home = Home::new(namespace, false);
         let kinds = Vec::from_iter(all.iter().filter(|it| it.key == join.key).map(Join::kind));
         home.is_paired = kinds.contains(&JoinKind::Wait) && kinds.contains(&JoinKind::Signal);
-        let (outcome, version) = match self.record(&home, join).map_err(|_| invalid("step"))? {
+        let (outcome, version) = match self
+            .read_matching_record(&home, join)
+            .map_err(|_| invalid("step"))?
+        {
             None if join.home != partition(namespace) => {
                 (JoinOutcome::Relayed, self.relay_join(&home, join)?)
             }
@@ -130,7 +133,7 @@ impl Naive {
             return self.receive_removal(namespace, join);
         }
         let mut home = Home::new(namespace, true);
-        let reason = match self.record(&home, join) {
+        let reason = match self.read_matching_record(&home, join) {
             Ok(record) => {
                 return self
                     .atomically(|own| own.apply_step(&mut home, join, record))
@@ -178,8 +181,8 @@ impl Naive {
         )
     }
 
-    /// Builds the message that ends a wait for an event, for a wait that has no delayed message as
-    /// its timer. `None` if the target queue was purged or deleted.
+    /// Builds the message to publish when a wait for an event ends. Only for waits that have no
+    /// delayed message as their timer. `None` if the target queue was purged or deleted.
     fn untimed_waiter_message(&self, home: &Home, then: &Value) -> Option<Message> {
         let is_current = then["epoch"].is_null()
             || then["epoch"] == self.queue_epoch(home, text(&then["queue"]));
@@ -194,7 +197,7 @@ impl Naive {
 
     /// Reads the stored state of the `Join`'s fan-in or event. Fails with a reason if the `Join`
     /// conflicts with that state.
-    fn record(&self, home: &Home, join: &Join) -> Result<Option<Record>, String> {
+    fn read_matching_record(&self, home: &Home, join: &Join) -> Result<Option<Record>, String> {
         let Some(kept) = self.kv.get(&path(&home.namespace, &join.key)) else {
             return Ok(None);
         };
@@ -354,7 +357,7 @@ impl Naive {
         record: Option<Record>,
     ) -> Result<(Record, JoinOutcome), Refusal> {
         let Some(record) = record else {
-            return self.begin_event(home, join);
+            return self.new_event_record(home, join);
         };
         let mut queue = text(&record.body["queue"]);
         let mut event = join.event.as_str();
@@ -392,7 +395,7 @@ impl Naive {
         ))
     }
 
-    fn begin_event(
+    fn new_event_record(
         &mut self,
         home: &mut Home,
         join: &Join,

@@ -33,8 +33,8 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 
 impl Naive {
     /// Publishes the message that a fan-in or event triggers. If the triggering change was already
-    /// confirmed to the client, the publish must not fail. The message then waits in an outbox if
-    /// its queue rejects it or earlier messages are waiting.
+    /// confirmed to the client, the publish must not fail. In that case, the message goes to an
+    /// outbox if its queue rejects it, or if earlier messages already wait there.
     pub(super) fn publish_join_message(
         &mut self,
         home: &mut Home,

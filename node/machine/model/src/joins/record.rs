@@ -42,8 +42,8 @@ impl Record {
         }
     }
 
-    /// Parses a KV value as a fan-in or event; `None` if it is neither. A value written by a client
-    /// never publishes on timeout. Only values written by the state machine do.
+    /// Parses a KV value as a fan-in or event; `None` if it is neither. A timeout in the value is
+    /// honoured only if the state machine wrote the value, not if a client did.
     pub(super) fn of(kept: &Kept) -> Option<Self> {
         let mut record = match serde_json::from_slice(&kept.value).ok()? {
             Value::String(kind) if ["delivered", "relayed"].contains(&kind.as_str()) => {
@@ -127,6 +127,7 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// Decodes a JSON string from Base64.
 pub(super) fn bytes(value: &Value) -> Vec<u8> {
     STANDARD.decode(text(value)).unwrap_or_default()
 }
@@ -143,6 +144,7 @@ pub(super) fn done_flags(children: &Value) -> Vec<bool> {
         .collect()
 }
 
+/// Builds the JSON object that tracks a fan-in's children.
 pub(super) fn children(done: &[bool], queue: &str) -> Value {
     let byte = |some: &[bool]| {
         some.iter()
@@ -154,6 +156,7 @@ pub(super) fn children(done: &[bool], queue: &str) -> Value {
     json!({ "of": done.len(), "remaining": remaining, "done": bits, "queue": queue })
 }
 
+/// Builds the JSON object for a message that is published when a fan-in or event ends.
 pub(super) fn continuation(queue: &str, message: &[u8], due_ms: u64, namespace: &str) -> Value {
     json!({ "queue": queue, "message": STANDARD.encode(message), "due_ms": due_ms, "namespace": namespace })
 }

@@ -133,8 +133,8 @@ impl Naive {
         published
     }
 
-    /// Cancels the wait for an event. Returns true if no message is left to cancel in this
-    /// partition.
+    /// Cancels the wait for an event, if `cancel` names one. Returns true if that completes the
+    /// cancel, and false if the caller must still cancel a message in this partition.
     pub(crate) fn cancel_waiter(
         &mut self,
         namespace: &str,

@@ -40,8 +40,8 @@ impl Naive {
             .map(|_| true)
     }
 
-    /// Before a queue gets limits, removes the event timers (delayed messages) that belong to other
-    /// partitions. Returns whether all are removed.
+    /// Removes a queue's delayed messages that only serve as event timers for other partitions.
+    /// Call this before setting limits on the queue. Returns whether all are removed.
     pub(crate) fn withdraw_timers(
         &mut self,
         namespace: &str,

@@ -32,8 +32,8 @@ impl Sub {
         self.is_paused || self.cut.is_held
     }
 
-    /// Whether the selector covers a parked message that newer messages may have overtaken. Such a
-    /// message predates the partitioning, and the other partitions no longer wait for it.
+    /// Whether the selector covers a parked message from before the partitioning, for which the
+    /// other partitions no longer wait. Newer messages with the same key may have overtaken it.
     pub(crate) fn has_overtaken_parked(&self, selector: &Selector) -> bool {
         let is_selected = |position| {
             position >= selector.from_position
@@ -44,11 +44,11 @@ impl Sub {
             .any(|row| row.position < self.cut.checked && is_selected(row.position))
     }
 
-    fn skips_parked(&self) -> bool {
+    fn parking_lets_key_continue(&self) -> bool {
         ![OnExhausted::ParkKey, OnExhausted::Block].contains(&self.settings.on_exhausted())
     }
 
-    fn release_cut(&mut self) {
+    fn end_wait_for_old_messages(&mut self) {
         self.cut = Cut {
             checked: self.cut.position,
             token_floor: self.last_token + 1,
@@ -62,7 +62,8 @@ impl Sub {
         let unchecked = self.cut.checked..self.cut.position;
         let unfinished = self.open().filter(|row| row.at != At::Done);
         for row in unfinished.filter(|row| unchecked.contains(&row.position)) {
-            let is_aside = self.skips_parked() && row.at == At::Parked { blocks: false };
+            let is_aside =
+                self.parking_lets_key_continue() && row.at == At::Parked { blocks: false };
             if !is_aside || *skips_left == 0 {
                 return Some(row.position);
             }
@@ -73,25 +74,26 @@ impl Sub {
 }
 
 impl Queue {
-    pub(super) fn begin_cut(&mut self, now_ms: u64) -> Result<(), Refusal> {
+    pub(super) fn begin_wait_for_old_messages(&mut self, now_ms: u64) -> Result<(), Refusal> {
         let position = self.next_position();
         for sub in self.subs.values_mut() {
             if sub.order() != Order::Key {
                 continue;
             }
-            let would_block =
-                |row| sub.is_parked(row) && !sub.skips_parked() || row.at == At::Delayed;
+            let would_block = |row| {
+                sub.is_parked(row) && !sub.parking_lets_key_continue() || row.at == At::Delayed
+            };
             require(!sub.open().any(would_block), "partitions")?;
             sub.cut.position = position;
         }
-        self.release_finished_cuts();
+        self.end_waits_if_old_messages_done();
         self.schedule_cut_check(now_ms);
         Ok(())
     }
 
     /// After a queue is partitioned, key-ordered subscriptions wait until partition 0 has finished
     /// the older messages. If any still waits, this makes newly created ones wait too.
-    pub(super) fn extend_cut(&mut self, before: &Definition) {
+    pub(super) fn make_new_subs_wait_for_old_messages(&mut self, before: &Definition) {
         let position = before.subs.iter().map(|sub| sub.cut).max().unwrap_or(0);
         for (name, sub) in &mut self.subs {
             if sub.order() == Order::Key && !before.subs.iter().any(|old| old.name == *name) {
@@ -104,18 +106,18 @@ impl Queue {
         self.subs.values_mut().filter(|sub| sub.cut.position != 0)
     }
 
-    pub(super) fn release_cuts(&mut self) {
-        self.waiting_subs().for_each(Sub::release_cut);
+    pub(super) fn end_all_waits_for_old_messages(&mut self) {
+        self.waiting_subs().for_each(Sub::end_wait_for_old_messages);
         self.subs.values_mut().for_each(|sub| sub.cut.checked = 0);
     }
 
-    fn release_finished_cuts(&mut self) -> bool {
+    fn end_waits_if_old_messages_done(&mut self) -> bool {
         let before = self.waiting_subs().count();
         let mut skips_left = CUT_PARKED_MAX;
         for sub in self.waiting_subs() {
             match sub.first_awaited_old_position(&mut skips_left) {
                 Some(position) => sub.cut.checked = position,
-                None => sub.release_cut(),
+                None => sub.end_wait_for_old_messages(),
             }
         }
         self.waiting_subs().count() < before
@@ -141,7 +143,7 @@ impl Naive {
         let _ = self.atomically(|own| {
             if own
                 .queue_in_any_partition(namespace, name)?
-                .release_finished_cuts()
+                .end_waits_if_old_messages_done()
             {
                 let definition = own.definition(namespace, name);
                 let count = definition.partitions;

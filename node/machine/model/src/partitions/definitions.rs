@@ -123,7 +123,7 @@ impl Naive {
             let mut before = own.definition(namespace, name);
             let reply = own.dispatch(&bound)?;
             if let Ok(queue) = own.queue_in_any_partition(namespace, name) {
-                queue.extend_cut(&before);
+                queue.make_new_subs_wait_for_old_messages(&before);
             }
             own.check_partitionable(namespace, name)?;
             let mut after = own.definition(namespace, name);
@@ -184,10 +184,10 @@ impl Naive {
                     require(command.partitions > before && can_move, "partitions")?;
                     require(!command.releases, "partitions")?;
                     if !command.remaps_keys {
-                        queue.begin_cut(now_ms)?;
+                        queue.begin_wait_for_old_messages(now_ms)?;
                     }
                 }
-                Reply::Done if command.releases => queue.release_cuts(),
+                Reply::Done if command.releases => queue.end_all_waits_for_old_messages(),
                 _ => {}
             }
             own.set_partition_count(command, before).map(|()| reply)

@@ -18,8 +18,8 @@ use crate::publish::split_messages;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Marker {
     next: u64,
-    /// If the last accepted relay had messages that this partition passed on to a third partition:
-    /// the sequence numbers of those messages.
+    /// The relay sequence numbers of the messages that this partition passed on to a third
+    /// partition during the last accepted relay, if any.
     onward: Option<Span>,
     /// The sequence numbers of the relayed batches that were accepted out of order, one list per
     /// relay command.
@@ -146,8 +146,9 @@ impl Naive {
         taken
     }
 
-    /// When a queue is deleted, keeps its relay progress from before format version 7 under the
-    /// queue's name. Otherwise relayed messages could be received twice.
+    /// Before format version 7, the progress of receiving relayed messages was stored with the
+    /// queue. When the queue is deleted, this saves that progress under the queue's name. Otherwise
+    /// relayed messages could be received twice.
     pub(crate) fn keep_legacy_relay_markers(&mut self, queue: u64, name: &str) {
         for (&(space, id, source, cargo), marker) in &self.transit.markers {
             if self.has_joins && id == queue && cargo == Cargo::Unplaced {
@@ -161,9 +162,9 @@ impl Naive {
         }
     }
 
-    /// Handles messages relayed to a queue that does not exist. Those routed by an exchange are
-    /// discarded, and those numbered below `passed` were already received. The rest are refused, to
-    /// be retried.
+    /// Handles messages relayed to a queue that does not exist. Messages that an exchange routed
+    /// are discarded. Messages with relay numbers below `passed` were already received, and are
+    /// skipped. The rest are refused, to be retried.
     fn handle_relay_to_missing_queue(
         &mut self,
         command: &Relay,
@@ -195,8 +196,9 @@ impl Naive {
         })
     }
 
-    /// Checks that this partition is ready for messages that the sender assigned to it. Its queue
-    /// must be the same queue as the sender's, and its queue definition must be at least as new.
+    /// Checks that this partition is ready for messages that the sender assigned to it. The queue
+    /// here must not be an earlier or later queue of the same name, and its definition must be at
+    /// least as new as the sender's.
     fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
         let row = self.queue(&command.namespace, &command.queue)?.partitioning;
         if command

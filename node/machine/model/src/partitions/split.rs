@@ -87,17 +87,17 @@ impl Naive {
         name: &str,
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
-        match self.place_unless_full(namespace, name, messages, false) {
-            // This partition is full, so try again: messages placed round-robin may fit in another
-            // one. Any others are rejected again.
+        match self.store_or_relay_messages(namespace, name, messages, false) {
+            // This partition is full, so try again without it in the round-robin. Messages that
+            // must stay in this partition are rejected again.
             Err(Refusal::QueueFull { .. } | Refusal::LagReached { .. }) if self.has_joins => {
-                self.place_unless_full(namespace, name, messages, true)
+                self.store_or_relay_messages(namespace, name, messages, true)
             }
             placed => placed,
         }
     }
 
-    fn place_unless_full(
+    fn store_or_relay_messages(
         &mut self,
         namespace: &str,
         name: &str,
@@ -228,8 +228,8 @@ impl Naive {
         let queue = queues
             .get_mut(&path(namespace, name))
             .expect("the caller has found it");
-        // A forwarded message is exempt from the backpressure caused by the queue's own waiting
-        // copies.
+        // A queue rejects publishes while too many of its own messages wait to be forwarded. Lift
+        // that backpressure for messages that are forwarded to this queue.
         let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
         let positions = queue.store_messages(messages, transit, *now_ms, told, effects);
         queue.pressure = pressure.or_else(|| queue.pressure.take());
@@ -360,7 +360,10 @@ impl Naive {
 
     /// Rejects a transaction that uses both KV keys and a lease, if the lease's queue is
     /// partitioned differently from the namespace's KV.
-    pub(crate) fn check_local_keys(&mut self, command: &Transact) -> Result<(), Refusal> {
+    pub(crate) fn check_kv_and_lease_partitioning(
+        &mut self,
+        command: &Transact,
+    ) -> Result<(), Refusal> {
         let mut used = Vec::from_iter(command.put.iter().map(|put| &put.key));
         let mut leased = Vec::from_iter(command.settle.iter().map(|lease| &lease.queue));
         leased.extend(command.record.iter().map(|record| &record.workflow));

@@ -76,8 +76,8 @@ impl Parcel {
     }
 }
 
-/// What a Raft entry did to a message that is relayed between partitions. Checking it needs the
-/// models of all shards.
+/// What a Raft entry did to a message that is relayed between partitions. It is recorded because it
+/// can only be checked against the models of all shards together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Movement {
     /// A batch of messages or a queue definition was added to an outbox to another partition.
@@ -142,8 +142,9 @@ pub struct Transit {
     pub(crate) is_joining: bool,
     /// Set while a workflow step is republished, so that its message id is not deduplicated.
     pub(crate) allows_duplicates: bool,
-    /// Set while a relayed change to a fan-in or event is applied: the partition that sent it. Set
-    /// only if that partition still has earlier messages to relay to the change's target queue.
+    /// While a relayed change to a fan-in or event is applied: the partition that sent the change.
+    /// `None` unless that partition still has earlier messages to relay to the queue that the
+    /// change publishes to.
     pub(crate) behind: Option<u32>,
     /// Whether the message being published ends a wait for an event, and replaces the delayed
     /// message that served as the wait's timer.
@@ -278,8 +279,8 @@ impl Naive {
 }
 
 impl Transit {
-    /// Keeps only the outboxes to other partitions that `has_way` accepts, and the receive progress
-    /// of the namespace ids that `has_id` accepts.
+    /// Keeps only part of the relay state. `has_way` selects the outboxes to keep. `has_id`
+    /// selects, by id, the namespaces that keep their record of what they have received.
     pub(crate) fn retain(&mut self, has_way: &dyn Fn(&Way) -> bool, has_id: &dyn Fn(&u32) -> bool) {
         self.parcels.retain(|_, parcel| has_way(&parcel.way));
         self.progress_ms.retain(|way, _| has_way(way));

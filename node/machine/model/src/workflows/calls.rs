@@ -27,7 +27,7 @@ pub struct Call {
     pub outcome: StepOutcome,
 }
 
-fn outcome_of(step: &Address, source: u32, namespace: u32) -> StepOutcome {
+fn empty_outcome(step: &Address, source: u32, namespace: u32) -> StepOutcome {
     StepOutcome {
         caller: step.caller.clone().unwrap_or_default(),
         entry: Entry {
@@ -120,7 +120,7 @@ impl Naive {
     ) -> Result<Vec<PositionRun>, Refusal> {
         let is_relayed = self.transit.source != Source::Client;
         let queue = self.queue_in_any_partition(namespace, name)?;
-        let mut outcome = outcome_of(step, partition(namespace), queue.namespace);
+        let mut outcome = empty_outcome(step, partition(namespace), queue.namespace);
         let is_workflow = queue.settings.workflow();
         let (queue, sub) = match queue.sub(&step.subscription) {
             Err(_) if is_relayed => {
@@ -196,7 +196,7 @@ impl Naive {
             .filter(|it| it.kind() == AddressKind::Step)
         {
             let namespace = self.space(&here).map_or(0, |space| space.id);
-            self.outcomes.push(missing_outcome(outcome_of(
+            self.outcomes.push(missing_outcome(empty_outcome(
                 step,
                 parcel.way.source,
                 namespace,

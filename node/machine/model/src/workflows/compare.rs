@@ -138,8 +138,8 @@ fn compare_run(
         &(unread, run.has_entry(EntryKind::Cancel)),
     )?;
     match state == RunState::Waiting && queue.subs["default"].row(position).attempt == 1 {
-        // Compare what a run waits for only if the run is suspended. A run that was merely released
-        // with a delay is also listed as waiting.
+        // Compare what a run waits for only if the run is suspended. The state `Waiting` alone does
+        // not prove that, because it also covers a run that was requeued with a delay.
         true => check_equal(&what, &(info.waiting_for, info.wakes_ms), &run.waiting),
         false => Ok(()),
     }

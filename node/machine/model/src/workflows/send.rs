@@ -254,8 +254,8 @@ impl Queue {
         Ok(true)
     }
 
-    /// Keeps a relayed signal whose workflow run does not exist, by recording it in a failed
-    /// placeholder run at position 0.
+    /// Keeps a relayed signal even though its workflow run does not exist. The signal is recorded
+    /// in a failed placeholder run at position 0.
     fn keep_orphan_signal(
         &mut self,
         partition: u32,
