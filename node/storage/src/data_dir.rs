@@ -22,7 +22,7 @@ const STATE: &str = "state-";
 const ASIDE: &str = "aside-";
 /// The marker file that records corruption and keeps the node from starting.
 const DAMAGED: &str = "damaged";
-/// The file name prefix of both identity copies.
+/// The name prefix of the two copies of the identity file.
 const IDENTITY: &str = "identity.";
 /// The file that names the Kubernetes pod in which the node was last a member.
 const POD: &str = "pod";
@@ -38,9 +38,9 @@ pub(crate) const DATA_FILE: &str = "data.mdb";
 /// What a directory holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Contents {
-    /// Nothing; [`DataDir::create`] can assign it to a node.
+    /// The directory has no owner yet. [`DataDir::create`] can assign it to a node.
     New,
-    /// The node that it belongs to.
+    /// The directory belongs to this node.
     Member(Identity),
 }
 
@@ -59,18 +59,21 @@ struct Inner {
 }
 
 impl DataDir {
-    /// Opens `path`, creating it if necessary, and validates its contents without opening the LMDB
-    /// environments.
+    /// Opens the data directory at `path`, creating it if necessary, and validates its files. The
+    /// LMDB environments are not opened yet, so this does not check which node wrote them.
     ///
     /// # Errors
-    /// [`Error::InUse`], [`Error::IdentityMissing`], [`Error::Amnesia`] if a used identity's log is
-    /// missing or empty, [`Error::Corrupt`] if both identity copies are invalid, an environment is
-    /// truncated or corruption was recorded earlier, [`Error::NewerFormat`], [`Error::Disk`]. Each
-    /// environment's owner is checked only when it is opened.
+    /// - [`Error::InUse`] if another process has the directory open.
+    /// - [`Error::IdentityMissing`] if it has a log or a state, but no identity file.
+    /// - [`Error::Amnesia`] if the node may have voted, but its log is missing or empty.
+    /// - [`Error::Corrupt`] if both copies of the identity file are invalid, an LMDB file is
+    ///   truncated, or an earlier run recorded corruption.
+    /// - [`Error::HalfRestored`], [`Error::NeedsConversion`], [`Error::NewerFormat`],
+    ///   [`Error::Disk`].
     pub fn open(path: &Path) -> Result<DataDir, Error> {
         create_dir_durably(path)?;
         let (path, lock) = lock_directory(path)?;
-        check_restored(&path)?;
+        check_no_unfinished_restore(&path)?;
         if let Some(what) = Self::damage(&path) {
             return Err(Error::corrupt(path.display().to_string(), what));
         }
@@ -93,7 +96,7 @@ impl DataDir {
             });
         }
         let (path, lock) = lock_directory(path)?;
-        check_restored(&path)?;
+        check_no_unfinished_restore(&path)?;
         Self::load(path, lock)
     }
 
@@ -104,7 +107,7 @@ impl DataDir {
     pub fn open_to_restore(path: &Path) -> Result<DataDir, Error> {
         if path.join(RESTORING).exists() {
             let (path, lock) = lock_directory(path)?;
-            if check_restored(&path).is_err() {
+            if check_no_unfinished_restore(&path).is_err() {
                 remove_matching(&path, is_node_file)?;
                 // Delete the data shards that the unfinished restore wrote. Replicas from before
                 // the restore are kept: they were set aside, so `list` does not return them.
@@ -159,7 +162,7 @@ impl DataDir {
                 return Err(Error::IdentityMissing { path });
             }
             None => {}
-            Some((_, identity)) => check_log(&path, identity)?,
+            Some((_, identity)) => check_log_not_lost(&path, identity)?,
         }
         for environment in environments {
             preflight::check(&environment.join(DATA_FILE))?;
@@ -178,8 +181,8 @@ impl DataDir {
         self.identity().map_or(Contents::New, Contents::Member)
     }
 
-    /// Whether an earlier member's data was set aside or discarded here. If so, the node that
-    /// starts in this directory is rejoining.
+    /// Whether an earlier member's data was set aside or discarded in this directory. If so, a node
+    /// that starts here is rejoining its cluster.
     pub fn has_set_aside(&self) -> bool {
         list_file_names(&self.0.path)
             .is_ok_and(|names| names.iter().any(|name| name.starts_with(ASIDE)))
@@ -197,7 +200,8 @@ impl DataDir {
     /// Assigns a new directory to a node. The identity is durable on return.
     ///
     /// # Errors
-    /// [`Error::Identity`] if it already has an owner or the name is too long, [`Error::Disk`].
+    /// - [`Error::Identity`] if the directory already has an owner, or the node's name is too long.
+    /// - [`Error::Disk`].
     pub fn create(&self, identity: Identity) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
         let refuse = |what: &str| Error::Identity {
@@ -232,8 +236,8 @@ impl DataDir {
         self.check_still_in_place(None)
     }
 
-    /// Checks that the directory was not removed or replaced. If `log` is given, also checks that
-    /// the log's owner file still has that device and inode.
+    /// Checks that the directory was not removed or replaced. `log` is the expected device and
+    /// inode of the file `log/owner`; if it is given, that file is checked too.
     pub(crate) fn check_still_in_place(&self, log: Option<FileId>) -> Result<(), Error> {
         let Inner {
             path, lock, number, ..
@@ -295,8 +299,8 @@ impl DataDir {
         })
     }
 
-    /// The current generation of a shard's state: the highest one that is not a `.new` directory,
-    /// or 0 if there is none.
+    /// The current generation of a shard's state: the highest number among its state directories,
+    /// or 0 if there is none. Unfinished `.new` directories do not count.
     pub(crate) fn state_generation(&self, shard: u32) -> Result<u64, Error> {
         let states = list_file_names(&self.0.path)?
             .into_iter()
@@ -332,8 +336,8 @@ impl DataDir {
         })
     }
 
-    /// Sets the identity's `voted` flag. From then on, a missing log counts as data loss. Call it
-    /// once the log exists, before any vote or acknowledgement.
+    /// Sets the identity's `voted` flag. From then on, a missing log counts as data loss. Call this
+    /// once the log exists, before the node votes or acknowledges an entry.
     pub(crate) fn mark_voted(&self) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
         let Some((sequence, identity)) = slot.as_mut() else {
@@ -422,8 +426,8 @@ impl DataDir {
     }
 
     /// Moves the contents of `path` into a subdirectory `aside-<n>` and returns its path. The node
-    /// can then rejoin as a new member, and the evidence is kept. Replicas of data shards stay in
-    /// place.
+    /// can then rejoin as a new member, and the old files remain for inspection. Replicas of data
+    /// shards stay in place.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -452,8 +456,8 @@ impl DataDir {
     }
 }
 
-/// Locks a directory, and finishes deleting a removed member's data if a crash interrupted that.
-/// Returns the canonical path and the lock.
+/// Locks a directory, and returns its canonical path and the lock. Also completes a
+/// [`DataDir::discard`] that a crash interrupted.
 fn lock_directory(path: &Path) -> Result<(PathBuf, File), Error> {
     let path = path
         .canonicalize()
@@ -463,7 +467,7 @@ fn lock_directory(path: &Path) -> Result<(PathBuf, File), Error> {
     Ok((path, lock))
 }
 
-fn check_restored(path: &Path) -> Result<(), Error> {
+fn check_no_unfinished_restore(path: &Path) -> Result<(), Error> {
     if path.join(RESTORING).exists() {
         Err(Error::HalfRestored {
             path: path.to_owned(),
@@ -607,7 +611,7 @@ fn current_environment_paths(path: &Path) -> Result<Vec<PathBuf>, Error> {
         .collect())
 }
 
-fn check_log(path: &Path, identity: &Identity) -> Result<(), Error> {
+fn check_log_not_lost(path: &Path, identity: &Identity) -> Result<(), Error> {
     let amnesia = |what: &str| Error::Amnesia {
         path: path.to_owned(),
         node: identity.node_id,

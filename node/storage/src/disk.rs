@@ -15,8 +15,8 @@ pub const WORK_THREAD: &str = "quorate-work";
 
 /// Runs the actors that block in disk calls.
 pub trait DiskRunner: Send + Sync + 'static {
-    /// Runs `actor` until it ends. The actor blocks in disk calls and awaits only its channel,
-    /// another store and [`pause`](DiskRunner::pause).
+    /// Runs `actor` until it ends. An actor may block in disk calls. It awaits only its own job
+    /// channel, another store (the log or the state) and [`pause`](DiskRunner::pause).
     fn run(&self, name: &str, actor: BoxFuture<'static, ()>) -> Running;
 
     /// Completes after `d`. The pause may block the thread, so only a disk actor may await it.
@@ -91,7 +91,8 @@ impl Running {
     pub async fn join(self) {
         match self.0 {
             Kind::Thread { ended, thread } => {
-                // A dropped sender also means that the thread is exiting, so the join is quick.
+                // Ignore the error: a dropped sender also means that the thread is exiting. Either
+                // way, the blocking `join` below returns quickly.
                 let _ = ended.await;
                 if thread.join().is_err() {
                     tracing::error!("a disk I/O task panicked");

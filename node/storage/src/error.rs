@@ -22,7 +22,7 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory was used, but has lost its log.
+    /// The node may have voted or acknowledged entries, but its log is lost.
     #[error(
         "{} belongs to node {node} but lost its log ({what}): the node may have lost votes and acknowledged \
          entries, so it must not vote. Keep the directory, and {REJOIN}",
@@ -45,8 +45,8 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory's identity file is missing although one is required, or already exists
-    /// although a new one is being created.
+    /// The directory's identity file is missing, or cannot be created. For example, the directory
+    /// may already have an owner.
     #[error("node identity in {}: {what}", .path.display())]
     Identity {
         /// The data directory.
@@ -68,7 +68,7 @@ pub enum Error {
         /// The cluster and node that owns the directory.
         expected: String,
     },
-    /// The log is intact, but was opened as that of another shard.
+    /// The log is intact, but belongs to another shard than the one it was opened for.
     #[error(
         "{} is the log of shard {found}, not of shard {expected}: name the node's data directory, not one \
          of its shards",
@@ -82,7 +82,7 @@ pub enum Error {
         /// The shard that it was opened for.
         expected: u32,
     },
-    /// Written by a newer build.
+    /// The data was written by a newer build, in a format that this build cannot read.
     #[error(
         "{what} has format {found}, but this build supports up to {supported}: use a newer build"
     )]

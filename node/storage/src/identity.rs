@@ -1,5 +1,5 @@
-//! The identity of the node that owns a data directory. It is stored outside LMDB so that a lost
-//! environment is detected.
+//! The identity of the node that owns a data directory. It is stored outside LMDB, so that it
+//! survives the loss of an LMDB environment and that loss can be detected.
 //!
 //! Layout of each of the two copies, little-endian:
 //!
@@ -39,7 +39,7 @@ pub struct Identity {
     pub node_id: u64,
     /// The node's stable name, at most [`NAME_BYTES_MAX`] bytes.
     pub name: String,
-    /// Generated randomly when the directory was created.
+    /// The unique id of the data directory, generated randomly when the directory was created.
     pub incarnation: [u8; 16],
     /// The index of a membership entry that included the node. If a later membership lacks the
     /// node, the node was removed.
@@ -67,8 +67,9 @@ impl Identity {
         out
     }
 
-    /// Decodes one copy into its sequence number and identity; `None` if it is incomplete or
-    /// corrupt. Fails with the copy's format version if that is too new.
+    /// Decodes one copy of the identity file into its sequence number and identity. Returns `None`
+    /// if the copy is incomplete or corrupt. If its format is too new, the error is that format's
+    /// version.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(u64, Identity)>, u16> {
         let Some(body_len) = bytes.len().checked_sub(8) else {
             return Ok(None);

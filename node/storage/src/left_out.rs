@@ -1,8 +1,9 @@
-//! Marks a replica that a forced recovery left out. The replica's files may hold confirmed messages
-//! that the cluster lacks, so the files are set aside and never deleted.
+//! Marks a replica that was left out of a forced recovery, in which another member continued alone
+//! after the majority was lost. The marked replica may hold confirmed messages that the cluster
+//! lacks, so its files are set aside and never deleted.
 //!
-//! The markers have the same `aside-` prefix as set-aside directories, so they stay in place when
-//! the replica's files are moved.
+//! The names of the marker files start with `aside-`. [`DataDir::set_aside`] skips such names, so
+//! the markers stay in place when the replica's files are moved.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,8 +31,9 @@ pub fn mark(dir: &Path, seeds: &[String]) -> Result<(), Error> {
     write_durably(dir, PENDING, &seeds.join("\n"))
 }
 
-/// Marks a member that becomes a data node, so that it rejoins through `seeds` at its next start.
-/// Its replica of shard 0 is deleted then, unless a forced recovery left it out.
+/// Marks a member that becomes a data node. At its next start, the node deletes its replica of
+/// shard 0 and rejoins through the peer addresses in `seeds`. If a forced recovery left that
+/// replica out, the replica is set aside instead of deleted.
 ///
 /// # Errors
 /// [`Error::Disk`].

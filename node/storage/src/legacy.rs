@@ -140,7 +140,7 @@ impl LegacyNode {
                 .last_chunk()
                 .map_or(0, |index| u64::from_be_bytes(*index));
             if index > last.index {
-                node.last = node.record(index)?.id;
+                node.last = node.read_record(index)?.id;
             }
         }
         Ok(node)
@@ -149,10 +149,10 @@ impl LegacyNode {
     /// The entries that the state has not applied, committed or not.
     pub fn unapplied(&self) -> impl Iterator<Item = Result<Record, Error>> {
         (self.applied.last.map_or(0, |id| id.index + 1)..=self.last.index)
-            .map(|index| self.record(index))
+            .map(|index| self.read_record(index))
     }
 
-    fn record(&self, index: u64) -> Result<Record, Error> {
+    fn read_record(&self, index: u64) -> Result<Record, Error> {
         let (id, kind, payload) = self.parse_record(index, true)?;
         Ok(Record {
             id,
@@ -202,7 +202,7 @@ impl LegacyNode {
     /// Returns a row's value, reading it from the log if the row points there. `verified` is the
     /// index of the last log entry whose checksum was verified, so that an entry with many message
     /// bodies is verified only once.
-    fn value<'a>(
+    fn resolve_value<'a>(
         &'a self,
         key: &[u8],
         stored: &'a [u8],
@@ -234,15 +234,15 @@ impl LegacyNode {
         else {
             return Ok([0; N]);
         };
-        let value = self.value(&key, stored, &mut None)?.try_into();
+        let value = self.resolve_value(&key, stored, &mut None)?.try_into();
         value.map_err(|_| {
             self.state
                 .corruption_error("its timestamp or checksum has the wrong length".into())
         })
     }
 
-    /// The state's rows as a backup, bodies included. They still need
-    /// [`quorate_machine::legacy::upgrade`].
+    /// Streams the state's rows in the backup format, including the message bodies. The caller must
+    /// still convert the rows with [`quorate_machine::legacy::upgrade`].
     ///
     /// # Errors
     /// The state is corrupt.
@@ -275,7 +275,8 @@ impl LegacyNode {
         }))
     }
 
-    /// The next chunk of rows after the key `after`, which is advanced; `None` at the end.
+    /// Returns the next chunk of rows after the key `after`, and sets `after` to the chunk's last
+    /// key. Returns `None` at the end.
     fn next_chunk(&self, after: &mut Vec<u8>) -> Result<Option<Vec<u8>>, Error> {
         let mut filling = Filling::new(CHUNK_BYTES);
         let mut verified = None;
@@ -286,7 +287,7 @@ impl LegacyNode {
             .map_read_error(self.state.rows.range(&self.state.txn, &range))?
         {
             let (key, stored) = self.state.map_read_error(row)?;
-            filling.push(key, self.value(key, stored, &mut verified)?);
+            filling.push(key, self.resolve_value(key, stored, &mut verified)?);
             key.clone_into(after);
             if filling.len() >= CHUNK_BYTES {
                 break;

@@ -26,9 +26,9 @@
 //! * [`disk`]: all blocking I/O goes through this module, which the simulator replaces.
 //! * [`space`]: free space is tracked, so that a publish is rejected before the disk is full.
 //!
-//! A failed write or sync is never retried: the store is poisoned, nothing more is acknowledged,
-//! and the process exits. Only a full LMDB map and a full disk are retried, because they lose no
-//! data.
+//! A failed write or sync is never retried: the log or state stops for good, nothing more is
+//! acknowledged, and the process exits. The only exception is a write that hits a full LMDB map or
+//! a full disk, because that failure loses no data.
 #![warn(missing_docs)]
 
 pub mod backup;
@@ -70,8 +70,8 @@ pub type OnFatal = Arc<dyn Fn(&Error) + Send + Sync>;
 pub const GONE_EXIT_CODE: i32 = 5;
 
 /// The production [`OnFatal`]: logs the error and aborts, since continuing after a failed sync
-/// could acknowledge data that is not on disk. A missing directory exits with [`GONE_EXIT_CODE`]
-/// instead, because a core dump would not help.
+/// could acknowledge data that is not on disk. If the data directory is gone, it exits with
+/// [`GONE_EXIT_CODE`] instead, because a core dump would not help.
 pub fn abort_process() -> OnFatal {
     Arc::new(|error| {
         tracing::error!(%error, "storage failed; exiting");

@@ -1,5 +1,5 @@
-//! One LMDB environment. It is validated before opening, reads take a shared lock (the gate) that
-//! resizing takes exclusively, and writes are limited by Quorate's own quota.
+//! Wraps one LMDB environment. The wrapper validates the file before opening it, keeps readers out
+//! while the memory map is resized, and limits writes to Quorate's own size quota.
 
 mod view;
 
@@ -36,9 +36,10 @@ const IN_LOG: &str = "in_log";
 const READERS_MAX: u32 = 512;
 const GIB: u64 = 1 << 30;
 const GROW_PAUSE: Duration = Duration::from_millis(10);
-/// After a short write, a volume with less free space than this counts as full. The threshold is
-/// not 0 because file systems cut a write short at the boundary of a page cache folio. On ext4 a
-/// folio can be 2 MiB, so a full volume may still have 2 MiB free.
+/// If LMDB wrote fewer bytes than it asked to, and the volume has less free space than this, the
+/// volume counts as full. The threshold is not 0, because file systems cut a write short at the
+/// boundary of a page cache folio. On ext4 a folio can be 2 MiB, so a full volume may still have 2
+/// MiB free.
 const FULL_BELOW_BYTES: u64 = 4 << 20;
 /// On a small volume, `FULL_BELOW_BYTES` is lowered to the volume's size divided by this.
 const FULL_BELOW_PART: u64 = 64;
@@ -134,8 +135,8 @@ pub(crate) struct Map {
     /// The volume's status at the last check.
     volume: Mutex<Volume>,
     retry: SpaceRetry,
-    /// The lock that blocks resizing, because LMDB may move its map only while no read transaction
-    /// is open. Short read transactions hold it shared. It is recursive, so that a thread that
+    /// The lock that blocks resizing: LMDB may move its map only while no read transaction is open.
+    /// Short read transactions hold the lock in shared mode. It is recursive, so that a thread that
     /// already holds it does not deadlock behind a waiting resize.
     gate: RecursiveRwLock<()>,
     /// The number of long-lived read transactions, or -1 while the map is growing. These
@@ -159,7 +160,7 @@ impl Map {
         if !path.exists() {
             create(path, identity)?;
         }
-        Self::open_as(path, identity, size, runner, EnvFlags::empty())
+        Self::open_with_flags(path, identity, size, runner, EnvFlags::empty())
     }
 
     /// Creates a temporary environment, replacing anything at `path`. Only [`sync`](Map::sync)
@@ -171,10 +172,10 @@ impl Map {
         runner: &Arc<dyn DiskRunner>,
     ) -> Result<Map, Error> {
         init_environment(path, identity, EnvFlags::NO_SYNC)?;
-        Self::open_as(path, identity, size, runner, EnvFlags::NO_SYNC)
+        Self::open_with_flags(path, identity, size, runner, EnvFlags::NO_SYNC)
     }
 
-    fn open_as(
+    fn open_with_flags(
         path: &Path,
         identity: &Identity,
         size: MapSize,
@@ -236,9 +237,10 @@ impl Map {
         })
     }
 
-    /// Runs one write transaction, which is synced on return. `added` is the approximate number of
-    /// bytes that it adds, or `None` if it may use the reserve beyond the quota. `seal` runs just
-    /// before the commit, and its value is returned afterwards.
+    /// Runs `fill` in one write transaction, and returns once the transaction is synced.
+    ///
+    /// `added` is the approximate number of bytes that the transaction adds; `None` exempts it from
+    /// the quota. `seal` is called just before the commit, and its result is returned.
     pub fn write<G>(
         &self,
         added: Option<u64>,
@@ -388,8 +390,8 @@ impl Map {
         volume
     }
 
-    /// The free space left once the pending bytes in `owed` are written. The reserve is
-    /// `reserve_bytes` of the volume, or a tenth of the quota.
+    /// The free space left once the pending bytes in `owed` are written. Operations that free space
+    /// have a reserve: `reserve_bytes` on the volume, and a tenth of the quota.
     pub fn free_space(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
         let used = self.used.load(Ordering::Relaxed);
@@ -426,9 +428,10 @@ impl Map {
         self.preallocate(bytes, false).map(drop)
     }
 
-    /// Preallocates file space before pages are written, so that a full volume is detected here and
-    /// not in the middle of a write. Returns whether space for `bytes` is guaranteed. Without
-    /// `must`, a full volume is not an error, because the transaction may free space itself.
+    /// Preallocates file space for a transaction of about `bytes`, so that a full volume is
+    /// detected here and not in the middle of a write. Returns whether the space is guaranteed. If
+    /// `must` is false, a full volume is not an error, because the transaction may free space
+    /// itself.
     fn preallocate(&self, bytes: u64, must: bool) -> Result<bool, Failure> {
         if planted(Bug::ShortWriteFatal) {
             return Ok(false);
@@ -464,11 +467,13 @@ impl Map {
         }
     }
 
-    /// Classifies a transaction's error. LMDB reports a short write as `EIO`, which is how a volume
-    /// that fills up mid-write appears. `EIO` therefore counts as a full disk if the transaction
-    /// may have exceeded its preallocated space and the volume really is full. The whole
-    /// transaction is then redone with every page rewritten, so a failed sync is never simply
-    /// retried.
+    /// Classifies a transaction's error. `covered` means that the transaction was sure to fit in
+    /// the preallocated space.
+    ///
+    /// A volume that fills up during a write cuts the write short, which LMDB reports as `EIO`.
+    /// `EIO` therefore counts as a full disk if `covered` is false and the volume really is full.
+    /// The retry redoes the whole transaction and rewrites every page, so it never just repeats a
+    /// failed sync.
     fn classify_error(&self, error: heed::Error, covered: bool) -> Failure {
         match &error {
             heed::Error::Mdb(MdbError::MapFull) => Failure::Full,
@@ -534,8 +539,7 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
 }
 
 /// Creates an environment under a temporary name, and renames it to `path` after its first commit.
-/// A crash therefore cannot leave an environment without a commit at `path`; such an environment is
-/// corrupt.
+/// An environment without a commit counts as corrupt, so a crash must not leave one at `path`.
 fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
     let fresh = PathBuf::from(format!("{}.new", path.display()));
     init_environment(&fresh, identity, EnvFlags::empty())?;

@@ -39,8 +39,8 @@ pub(crate) struct Preallocation {
 }
 
 impl Preallocation {
-    /// Opens the file at `path`, of which the environment uses `claimed` bytes. Fills any holes if
-    /// there is space.
+    /// Opens the file at `path`. `claimed` is the number of bytes that LMDB uses in it. If the file
+    /// is sparse and the volume has space, this allocates the holes.
     pub fn open(path: &Path, claimed: u64) -> Result<Preallocation, Error> {
         let failed = |e: io::Error| Error::io("opening", path, &e);
         let file = File::options().write(true).open(path).map_err(failed)?;
@@ -65,8 +65,9 @@ impl Preallocation {
             .saturating_sub(self.hole_bytes)
     }
 
-    /// Extends the file beyond `needed` bytes, up to the given limit, on a volume with `free`
-    /// bytes. If the volume is nearly full, allocates less so that some space remains.
+    /// Extends the file to `needed` bytes plus a margin. The margin never takes the file beyond
+    /// `limit` bytes, and shrinks on a nearly full volume so that some space remains. `free`
+    /// returns the volume's free bytes.
     ///
     /// # Errors
     /// An [`is_full`] error if `needed` bytes cannot be allocated. Any other error means a failing

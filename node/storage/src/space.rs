@@ -33,8 +33,9 @@ pub enum Bound {
     Quota,
 }
 
-/// The free space of a log or a state under its tightest limit. Unused pages in its file count as
-/// free, so deleting data frees space although the file does not shrink.
+/// The free space of a log or a state, on the volume or under the quota, whichever is tighter.
+/// Unused space inside the files counts as free, so deleting data frees space although no file
+/// shrinks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FreeSpace {
     /// The bytes still available once all accepted data is stored.
@@ -82,8 +83,8 @@ impl FreeSpace {
         !self.waiting && self.free_bytes >= self.reserve_bytes.saturating_add(more_bytes)
     }
 
-    /// Whether a write waits for space, or free space is below twice the reserve. Optional data
-    /// should then be dropped.
+    /// Whether a write waits for space, or free space is below twice the reserve. The caller should
+    /// then keep less optional data, such as old log entries.
     pub fn is_short(&self) -> bool {
         self.waiting || self.free_bytes < self.reserve_bytes.saturating_mul(2)
     }

@@ -1,7 +1,7 @@
 //! A temporary file that holds many growing byte strings, such as messages that are still arriving.
 //!
-//! One file serves them all, so they need no file descriptors. It has no name and is never synced,
-//! so a crash leaves nothing behind.
+//! All strings share one file, so their number is not limited by file descriptors. The file has no
+//! name and is never synced, so a crash leaves nothing behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -42,7 +42,7 @@ impl SpoolFile {
     /// Appends whole blocks to the byte string `id`, which is created if necessary.
     ///
     /// # Errors
-    /// The file cannot be created or written. The entry must then be removed.
+    /// The file cannot be created or written. The caller must then remove the byte string.
     pub fn append(&mut self, id: u64, mut data: &[u8]) -> io::Result<()> {
         let file = match self.file.take() {
             Some(file) => file,
@@ -68,7 +68,7 @@ impl SpoolFile {
     /// Appends the byte string `id` to `buffer`.
     ///
     /// # Errors
-    /// There is no such entry, or the file cannot be read.
+    /// There is no such byte string, or the file cannot be read.
     pub fn read(&self, id: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
         let (Some(file), Some(blocks)) = (&self.file, self.entries.get(&id)) else {
             return Err(io::ErrorKind::NotFound.into());
@@ -84,7 +84,7 @@ impl SpoolFile {
     /// Removes the byte string `id`, and shortens the file as far as possible.
     ///
     /// # Errors
-    /// The file cannot be shortened. The entry is removed anyway.
+    /// The file cannot be shortened. The byte string is removed anyway.
     pub fn remove(&mut self, id: u64) -> io::Result<()> {
         let blocks = self.entries.remove(&id).unwrap_or_default();
         self.free.extend(&blocks);

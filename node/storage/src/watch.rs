@@ -79,7 +79,8 @@ impl Watch {
     /// the disk takes to respond.
     ///
     /// # Errors
-    /// [`Error::Gone`]: nothing may be acknowledged any more.
+    /// [`Error::Gone`] if the directory was removed or replaced, or became read-only. The node must
+    /// then acknowledge no more writes.
     pub async fn look(&self) -> Result<(), Error> {
         let (answer, looked) = oneshot::channel();
         if self.looks.send(answer).await.is_err() {

@@ -25,7 +25,7 @@ pub struct Head {
     pub last: LogId,
     /// Replicated time at the entry `last`, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The active version, which a build must support to restore the backup.
+    /// The shard's active format version. A build must support it to restore the backup.
     pub version: u32,
     /// The digest of the rows.
     pub digest: [u8; 16],

@@ -12,9 +12,9 @@
 //! A cluster with data shards writes one such section per shard. The section of shard 0 comes last,
 //! and ends the backup.
 //!
-//! Two checksums protect a backup. The final one covers the bytes. The digest in the header covers
-//! the rows; the state machine updates that digest with each entry, so it also detects rows that
-//! the disk lost before the backup.
+//! Two checksums protect each section. The end frame has a checksum of the section's bytes, and the
+//! head frame has a digest of the rows. The state machine updates that digest with each entry, so
+//! the digest also reveals rows that the disk lost before the backup was taken.
 
 pub(crate) mod frame;
 mod head;

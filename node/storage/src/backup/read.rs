@@ -20,7 +20,7 @@ const COMPRESSION_MAGICS: [(&[u8], &str); 4] = [
 /// A verified backup, or one shard's section of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// The section's metadata. A whole backup uses the metadata of shard 0.
+    /// The section's metadata. For a whole backup, this is the metadata of shard 0's section.
     pub head: Head,
     /// How many rows it has.
     pub rows: u64,
@@ -63,7 +63,7 @@ struct Section {
 }
 
 impl Reader {
-    /// Consumes the next bytes and returns the chunks that they complete.
+    /// Parses the next bytes of the backup. Returns the chunks of rows that are now complete.
     ///
     /// # Errors
     /// [`Error::BadBackup`], [`Error::NewerFormat`]. The reader is unusable afterwards.

@@ -11,8 +11,8 @@ use super::head::Head;
 use crate::error::Error;
 use crate::state::{Chunks, State};
 
-/// A backup being read from the state. Like a snapshot, it pins LMDB pages and log records while it
-/// exists.
+/// A backup that is being read from the state. While it exists, LMDB cannot reuse pages, and the
+/// log records that its rows point to cannot be purged.
 pub struct Backup {
     /// The metadata for the backup's first frame; `None` once that frame has been returned.
     head: Option<Head>,

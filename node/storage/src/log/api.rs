@@ -56,8 +56,8 @@ impl Log {
         }
     }
 
-    /// The last id passed to [`save_committed`](Log::save_committed), or the persisted one
-    /// after a restart.
+    /// The last committed log id, as passed to [`save_committed`](Log::save_committed). After a
+    /// restart, it is the id that was last written to disk.
     pub fn committed(&self) -> Option<LogId> {
         self.core.memory.read().committed
     }
@@ -94,8 +94,8 @@ impl Log {
         self.core.writing.load(Ordering::Relaxed)
     }
 
-    /// The number of segment files created and segment summaries written. While it grows, the disk
-    /// is making progress even if [`durable`](Log::durable) does not advance.
+    /// The number of segment files created and segment summaries written. While this count grows,
+    /// the disk is making progress even if [`durable`](Log::durable) does not advance.
     pub fn chores(&self) -> u64 {
         self.core.room.chores.load(Ordering::Relaxed)
     }
@@ -143,10 +143,12 @@ impl Log {
             .await;
     }
 
-    /// Appends `records`, which follow the last one without a gap (the first of an empty log may
-    /// have any index). They can be read when this returns. `done` is called from the writer, in
-    /// the order of the calls, with `Ok` after the records are synced. `done` must be quick. If
-    /// this returns an error, nothing was appended and `done` is not called.
+    /// Appends `records`, which can be read as soon as this returns. They must follow the last
+    /// record without a gap. The first record of an empty log may have any index.
+    ///
+    /// The log writer calls `done` with `Ok` once the records are synced. Callbacks run in the
+    /// order of the appends, and must be quick. If this method returns an error, nothing was
+    /// appended and `done` is not called.
     ///
     /// # Errors
     /// [`Error::Misuse`] for a gap or a record of more than 1 GiB, or why the log stopped.
@@ -264,10 +266,15 @@ impl Log {
         read::read_records(&self.core, from, to_exclusive, max_bytes)
     }
 
-    /// Verifies about `max_bytes` of the records in `[from, to)` on the disk itself, bypassing all
-    /// caches. Returns the next index to check and the bytes checked.
-    pub(crate) fn check(&self, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
-        read::check(&self.core, from, to, max_bytes)
+    /// Reads about `max_bytes` of the records in `[from, to)` from disk, bypassing all caches, and
+    /// verifies them. Returns the next index to verify and the number of bytes verified.
+    pub(crate) fn verify_on_disk(
+        &self,
+        from: u64,
+        to: u64,
+        max_bytes: u64,
+    ) -> Result<(u64, u64), Error> {
+        read::verify_on_disk(&self.core, from, to, max_bytes)
     }
 
     /// See [`LogOptions::reserve_bytes`](super::LogOptions::reserve_bytes).
@@ -334,9 +341,8 @@ impl Log {
         }
     }
 
-    /// Seals the last batch by writing an extra one after it, unless that was already done.
-    /// Corruption of a sealed batch cannot be mistaken for a torn write. Does not wait for the
-    /// disk.
+    /// Writes an extra batch after the last one, unless that was already done. Recovery can then
+    /// tell corruption of the last real batch from a torn write. Does not wait for the disk.
     pub fn seal(&self) {
         // Ignore the error, which only means that the log has already stopped.
         let _ = self.send(Job::Seal);

@@ -1,5 +1,5 @@
-//! A batch, the unit of atomic writes to the log: the pending records, and the log's resulting
-//! metadata (its head). All numbers are little-endian:
+//! The format of a batch, which is the unit of atomic writes to the log. A batch holds new records
+//! and a head: the log's metadata after those records. All numbers are little-endian:
 //!
 //! ```text
 //!  0 magic "QBAT" | 4 version u16 | 6 zero u16
@@ -10,8 +10,9 @@
 //! 48 heads | records | zeros up to the next block
 //! ```
 //!
-//! The first batch of a new log has no head, and every other has one. Older releases could add a
-//! blank head of another shard, or [stray](super::types::is_stray) data, which recovery ignores.
+//! The first batch of a new log has no head, and every other batch has one. Older releases could
+//! add a blank head for another shard, or [stray](super::types::is_stray) data of shard 0. Recovery
+//! ignores both.
 
 use std::ops::Range;
 
@@ -36,8 +37,8 @@ const BUFFER_BYTES_KEPT: usize = 4 << 20;
 /// The largest read-ahead, in bytes. It is used when records are small, and when recovery scans
 /// every block.
 const WINDOW_BYTES: u64 = 2 << 20;
-/// Skipping a payload of at least this size turns off read-ahead, because the next payload is
-/// probably large too. Only two blocks are then read.
+/// When the reader skips a payload of at least this size, it reads only two blocks and no further
+/// ahead, because the next payload is probably large too.
 const SKIP_BYTES: u64 = 32 << 10;
 
 /// The values that link the next batch to the previous one. Recovery verifies these links.
@@ -88,7 +89,7 @@ impl Buffer {
             .map(|(_, record)| record::encoded_bytes(record))
             .sum();
         let heads = usize::from(head.is_some());
-        self.begin(padded_len(heads, record_bytes) as usize);
+        self.reset_with_capacity(padded_len(heads, record_bytes) as usize);
         let mut h = [0; BATCH_HEADER_BYTES];
         h[..4].copy_from_slice(MAGIC);
         h[4..6].copy_from_slice(&VERSION.to_le_bytes());
@@ -118,7 +119,7 @@ impl Buffer {
         (places, sum)
     }
 
-    fn begin(&mut self, bytes: usize) {
+    fn reset_with_capacity(&mut self, bytes: usize) {
         if self.bytes.len() < bytes {
             self.bytes = Pages::new(bytes);
         }
@@ -132,7 +133,7 @@ impl Buffer {
 
     /// Overwrites the buffer with `bytes` zeros and returns them.
     pub fn zeros(&mut self, bytes: usize) -> &[u8] {
-        self.begin(bytes);
+        self.reset_with_capacity(bytes);
         self.bytes[..bytes].fill(0);
         &self.bytes[..bytes]
     }
@@ -232,7 +233,7 @@ impl<'a> Window<'a> {
     }
 
     /// The batch header at `at`, if the magic number matches.
-    fn header(&mut self, at: u64) -> Result<Option<Header>, Error> {
+    fn read_header(&mut self, at: u64) -> Result<Option<Header>, Error> {
         let header = self
             .get(at, BATCH_HEADER_BYTES)?
             .and_then(|bytes| bytes.first_chunk());
@@ -241,14 +242,14 @@ impl<'a> Window<'a> {
             .map(|bytes| Header(*bytes)))
     }
 
-    /// Reads from the header of the segment's first batch, without verifying it: the segment
-    /// number, the batch number and the previous batch's checksum.
+    /// Returns the segment number, the batch number and the previous batch's checksum from the
+    /// header of the segment's first batch. The batch is not verified.
     ///
     /// # Errors
     /// [`Error::Disk`].
     pub fn unverified_link(&mut self) -> Result<Option<(u32, Link)>, Error> {
         Ok(self
-            .header(0)?
+            .read_header(0)?
             .map(|h| (h.u32_at(8), (h.u64_at(24), h.u64_at(32)))))
     }
 
@@ -257,7 +258,7 @@ impl<'a> Window<'a> {
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].
     pub fn batch(&mut self, at: u64, seed: u64) -> Result<Option<Found>, Error> {
-        let Some(h) = self.header(at)? else {
+        let Some(h) = self.read_header(at)? else {
             return Ok(None);
         };
         let mut next = at + BATCH_HEADER_BYTES as u64;
@@ -281,7 +282,7 @@ impl<'a> Window<'a> {
                 return Ok(None);
             };
             sum = XxHash3_64::oneshot_with_seed(sum, header);
-            let Some(header) = record::peek(header) else {
+            let Some(header) = record::parse_header(header) else {
                 return Ok(None);
             };
             let Some(bytes) = header.len.checked_add(HEADER_BYTES as u32) else {

@@ -1,4 +1,5 @@
-//! Creates or opens the log directory and claims it through its owner file.
+//! Creates or opens the log directory. The `owner` file in it names the owning node and serves as
+//! the lock.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{Read, Write};

@@ -149,8 +149,8 @@ fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
     }
 }
 
-/// After recovery, the next batch may go to another segment than the torn batch did, so it does not
-/// always overwrite the torn batch.
+/// The first batch after recovery may go to a different segment, so it does not always overwrite
+/// the torn batch.
 #[test]
 fn torn_batch_does_not_reappear_after_later_appends() {
     let mut wrong = Vec::new();

@@ -1,8 +1,8 @@
 //! Segment management for the writer: the next write position, preallocation and segment reuse.
 //!
-//! A larger log uses larger segments. One spare segment is kept ready, so that a full volume is
-//! detected while creating a segment, where failure is harmless. Operations that free space may use
-//! that spare.
+//! A larger log uses larger segments. One spare segment is always allocated in advance. A full
+//! volume is therefore detected while creating a segment, where a failure is harmless. On a full
+//! volume, only operations that free space, such as a purge, may use the spare.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -31,8 +31,9 @@ const VOLUME_SHARE_DIVISOR: u64 = 16;
 /// If there is no spare segment, this many bytes at the end of the last segment are reserved for
 /// operations that free space.
 const RESERVED_TAIL_BYTES: u64 = 256 << 10;
-/// Upcoming blocks are zero-filled in advance only after batches up to this size. Zero-filling
-/// saves later writes a file system metadata update. For larger batches, the saving is negligible.
+/// After a batch of up to this size, the next unwritten blocks are zero-filled. A later write to
+/// those blocks then needs no update of file system metadata. For larger batches, that saving is
+/// negligible.
 const SHORT_BYTES: u64 = 16 << 10;
 /// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such
 /// batches.
@@ -44,7 +45,7 @@ const LONG_BATCHES: u64 = 4;
 pub struct SegmentSize {
     /// The segment size of a small log.
     pub min_bytes: u64,
-    /// The segment size of a large log. An even larger batch gets its own segment.
+    /// The segment size of a large log. A batch that exceeds this size gets a larger segment.
     pub max_bytes: u64,
 }
 
@@ -54,7 +55,7 @@ impl SegmentSize {
         let at_most = |bytes: u64, most: u64| bytes.clamp(64 << 10, most).next_multiple_of(BLOCK);
         SegmentSize {
             min_bytes: at_most(log_bytes / 128, 4 << 20),
-            // Startup may have to read the whole last segment.
+            // Keep segments small, because startup may have to read the whole last one.
             max_bytes: at_most(log_bytes / 8, 32 << 20),
         }
     }
@@ -216,8 +217,9 @@ impl Files {
         while self.free.len() > 2 && self.free_bytes() > most {
             self.free.remove(0).remove()?;
         }
-        // Plan to preallocate segments up to the log's steady-state size. Otherwise the files would
-        // grow unexpectedly whenever the log overshoots its limit further than before.
+        // Count the segments to preallocate, so that the files reach their steady-state size now.
+        // Otherwise disk usage would grow unexpectedly each time the log exceeds its limit by more
+        // than ever before.
         let wanted = self
             .steady_bytes
             .saturating_sub(self.live.read().bytes())
@@ -249,7 +251,9 @@ impl Files {
         (held + beyond).max(2 * self.size.min_bytes)
     }
 
-    /// Creates a spare segment and zero-fills ahead for the next batches, off the critical path.
+    /// Prepares for the next batches: creates a spare segment if one is needed, and zero-fills the
+    /// next blocks. `written` is the size of the batch just written, in bytes. Called after that
+    /// batch was acknowledged.
     pub fn preallocate_ahead(&mut self, written: u64, buffer: &mut Buffer) {
         if (self.free.is_empty() || self.lacking > 0)
             && let Err(Failure::Fatal(error)) = self.create_segment(0)

@@ -88,7 +88,11 @@ fn add_to_seal(dir: &Path, head: Head, record: Option<Record>) {
         let seal = &mut bytes[6 * BLOCK as usize..];
         let own = seal[48..48 + head::BYTES].to_vec();
         let mut rows = vec![head.encode(0).to_vec(), own];
-        rows.extend(record.iter().map(|it| record::header(0, it, 0).0.to_vec()));
+        rows.extend(
+            record
+                .iter()
+                .map(|it| record::encode_header(0, it, 0).0.to_vec()),
+        );
         let body = rows.concat();
         seal[12..16].copy_from_slice(&2u32.to_le_bytes());
         seal[16..20].copy_from_slice(&u32::from(record.is_some()).to_le_bytes());

@@ -39,7 +39,8 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// The index that the next record must have; `None` if any will do.
+    /// The index that the next record must have; `None` if the log is new and may start at any
+    /// index.
     pub fn next(&self) -> Option<u64> {
         self.last.map(|id| id.index + 1)
     }

@@ -29,8 +29,8 @@ impl Live {
         self.last_number()
     }
 
-    /// Removes the last segment if no batch could be written to it. An empty segment stores no
-    /// number on disk, so keeping it would leave a gap in the segment numbers that recovery finds.
+    /// Removes the last segment if no batch was written to it. A segment's number is stored only in
+    /// its batches, so recovery would see an empty segment as a gap in the numbering.
     pub fn pop_empty(&mut self) -> Option<Arc<Segment>> {
         if self.at == 0 {
             self.segments.pop_back().map(|(segment, _)| segment)

@@ -70,8 +70,7 @@ use recover::Recovered;
 use shared::Core;
 use writer::Writer;
 
-/// The log of a replica. Cheap to clone. Calls that change it come from one place at a time (Raft's
-/// task).
+/// The log of a replica. Cheap to clone. Only one caller at a time, Raft's task, may change it.
 #[derive(Clone)]
 pub struct Log {
     core: Arc<Core>,
@@ -80,13 +79,13 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of `shard` in `dir`, creating it for a new node, and starts its writer. From
-    /// then on the directory counts as used, and a missing log is reported as [`Error::Amnesia`].
+    /// Opens the log of `shard` in `dir`, creating it for a new node, and starts its writer. After
+    /// the first successful open, a missing log is reported as [`Error::Amnesia`].
     ///
     /// # Errors
-    /// [`Error::Identity`] if the directory has no owner, [`Error::OtherShard`] if it has data of
-    /// another node or shard, [`Error::Amnesia`], [`Error::Corrupt`], [`Error::NewerFormat`],
-    /// [`Error::Disk`].
+    /// - [`Error::Identity`] if the directory has no owner.
+    /// - [`Error::Foreign`] or [`Error::OtherShard`] if the log belongs to another node or shard.
+    /// - [`Error::Amnesia`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
         shard: ShardId,
@@ -157,8 +156,8 @@ impl Log {
             Arc::clone(runner),
         );
         if !identity.voted {
-            // Write an initial batch. If a later start finds a log without batches, data must have
-            // been lost.
+            // Write an initial batch, so that an intact log always has one. A later start that
+            // finds no batch then knows that data was lost.
             writer.begin()?;
             dir.mark_voted()?;
         }

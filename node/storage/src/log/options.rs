@@ -20,7 +20,8 @@ pub struct LogOptions {
     /// The payload bytes of recent records to cache. Records that are not yet durable are always
     /// kept.
     pub tail_bytes: u64,
-    /// The size limit of one write, in encoded bytes. The last append may exceed it.
+    /// The size limit of one batch, in encoded bytes. The last append in a batch may exceed the
+    /// limit.
     pub batch_bytes: u64,
     /// The maximum number of queued requests, such as appends, that are combined into one write.
     pub batch_jobs: usize,

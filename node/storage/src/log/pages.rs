@@ -10,8 +10,8 @@ const HUGE_BYTES: usize = 2 << 20;
 /// Buffers up to this size use ordinary pages.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// A page-aligned buffer. A large buffer uses huge pages if available, so that a write passes the
-/// disk one contiguous memory region instead of one per 4 KiB. Huge pages doubled a virtual disk's
+/// A page-aligned buffer. A large buffer uses huge pages if available, so that the disk reads it as
+/// contiguous memory instead of as scattered 4 KiB pages. Huge pages doubled a virtual disk's
 /// throughput (ADR 13).
 pub(crate) struct Pages {
     map: MmapMut,

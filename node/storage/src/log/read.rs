@@ -41,8 +41,14 @@ pub(crate) fn read_records(
     ))
 }
 
-/// Verifies the records in `[from, to)` on disk; see [`Log::check`](super::Log::check).
-pub(crate) fn check(core: &Core, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
+/// Verifies the records in `[from, to)` on disk; see
+/// [`Log::verify_on_disk`](super::Log::verify_on_disk).
+pub(crate) fn verify_on_disk(
+    core: &Core,
+    from: u64,
+    to: u64,
+    max_bytes: u64,
+) -> Result<(u64, u64), Error> {
     let mut places = Vec::new();
     let mut bytes = 0;
     let from = {

@@ -48,7 +48,11 @@ pub(crate) fn encoded_bytes(record: &Record) -> u64 {
 
 /// Builds the header of `record`, where `prev` is the previous record's checksum. Returns the
 /// header and the new record's checksum.
-pub(crate) fn header(shard: ShardId, record: &Record, prev: u64) -> ([u8; HEADER_BYTES], u64) {
+pub(crate) fn encode_header(
+    shard: ShardId,
+    record: &Record,
+    prev: u64,
+) -> ([u8; HEADER_BYTES], u64) {
     let mut h = [0; HEADER_BYTES];
     h[..4].copy_from_slice(MAGIC);
     h[4..6].copy_from_slice(&VERSION.to_le_bytes());
@@ -69,7 +73,7 @@ pub(crate) fn compute_checksum(header: &[u8; HEADER_BYTES], payload: &[u8]) -> u
 }
 
 /// Parses the header at the start of `bytes`, checking only its length and magic number.
-pub(crate) fn peek(bytes: &[u8]) -> Option<Header> {
+pub(crate) fn parse_header(bytes: &[u8]) -> Option<Header> {
     let h = bytes
         .first_chunk::<HEADER_BYTES>()
         .filter(|h| h[..4] == *MAGIC)?;
@@ -98,9 +102,10 @@ pub(crate) fn corrupt_record_error(shard: ShardId, index: u64, what: impl Into<S
 /// length and kind.
 pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Record, Header), Error> {
     let bad = |what: &str| corrupt_record_error(shard, index, what);
-    let (Some(header), Some((h, payload))) =
-        (peek(value), value.split_first_chunk::<HEADER_BYTES>())
-    else {
+    let (Some(header), Some((h, payload))) = (
+        parse_header(value),
+        value.split_first_chunk::<HEADER_BYTES>(),
+    ) else {
         return Err(bad("invalid record header"));
     };
     // Verify the checksum before the version, so that a corrupt version field is not mistaken for a

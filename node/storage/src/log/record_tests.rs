@@ -7,7 +7,7 @@ use super::super::{Kind, LogId, Record, Vote};
 use super::*;
 
 fn encode_record(shard: ShardId, record: &Record, prev: u64) -> (Vec<u8>, u64) {
-    let (header, checksum) = header(shard, record, prev);
+    let (header, checksum) = encode_header(shard, record, prev);
     ([&header[..], &record.payload].concat(), checksum)
 }
 

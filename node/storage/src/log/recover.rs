@@ -68,7 +68,7 @@ pub(crate) fn recover(
         match used.summary {
             Some(summary) if fits => {
                 let end = scan.accept_summary(summary)?;
-                scan.push(used.segment, end);
+                scan.add_segment(used.segment, end);
             }
             Some(summary) if follows && is_continued_within(&summary, number, &used.segment)? => {
                 let end = scan.accept_summary(summary)?;
@@ -81,7 +81,7 @@ pub(crate) fn recover(
     // The segments still in `numbered` lie before a gap in the segment numbers. They are no longer
     // part of the log: their records were purged.
     let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
-    scan.check_end(&free, &released)?;
+    scan.check_no_later_batch(&free, &released)?;
     check_records_match_head(
         shard,
         &mut scan.head,
@@ -121,8 +121,8 @@ pub(crate) fn recover(
     })
 }
 
-/// Whether the log continues in the same segment after the batches that `summary` covers. `number`
-/// is that segment's number.
+/// Whether `segment` holds the next batch after those that `summary` covers. `number` is the
+/// segment's number.
 fn is_continued_within(summary: &Summary, number: u32, segment: &Segment) -> Result<bool, Error> {
     let batch = Window::new(segment).batch(summary.end, summary.next.seed)?;
     let follows =
@@ -182,7 +182,7 @@ impl<'a> Scan<'a> {
         Ok(summary.end)
     }
 
-    fn push(&mut self, segment: Arc<Segment>, end: u64) {
+    fn add_segment(&mut self, segment: Arc<Segment>, end: u64) {
         self.segments.push_back(segment);
         self.ends.push(end);
     }
@@ -221,7 +221,7 @@ impl<'a> Scan<'a> {
             }
             at = end;
         }
-        self.push(segment, at);
+        self.add_segment(segment, at);
         Ok(())
     }
 
@@ -303,7 +303,11 @@ impl<'a> Scan<'a> {
 
     /// Fails if a valid batch with a later number exists beyond the recovered end of the log. Such
     /// a batch shows that the log was cut short by corruption, not by a torn write.
-    fn check_end(&self, free: &[Arc<Segment>], released: &[Arc<Segment>]) -> Result<(), Error> {
+    fn check_no_later_batch(
+        &self,
+        free: &[Arc<Segment>],
+        released: &[Arc<Segment>],
+    ) -> Result<(), Error> {
         if planted(Bug::CutAtDamage) {
             return Ok(());
         }
@@ -317,9 +321,9 @@ impl<'a> Scan<'a> {
             && self.last_segment_has_final_summary()?
             && !planted(Bug::ContinuationIgnored)
         {
-            // The log moved on to a segment that recovery did not find. If the disk lost the first
-            // writes to a reused segment, that segment still looks old, so search the old segments
-            // too.
+            // The log moved on to a segment that recovery did not find. That may be a reused
+            // segment whose first new writes the disk lost, so that it still starts with an old
+            // batch. Search the old segments too.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }
         for (segment, end) in last

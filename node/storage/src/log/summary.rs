@@ -2,9 +2,9 @@
 //! every batch. The final summary is written when the log moves to the next segment. Before that,
 //! interim summaries are written to the same place.
 //!
-//! A summary is only an optimization. It is used only if the batch that it names as the next one
-//! exists; otherwise the segment's batches are read. It occupies whole blocks and ends at the end
-//! of the segment. All numbers are little-endian:
+//! A summary is only an optimization. It names the batch that follows the summarized ones. Recovery
+//! uses the summary only if that batch exists, and otherwise reads the segment's batches. A summary
+//! occupies whole blocks and ends at the end of the segment. All numbers are little-endian:
 //!
 //! ```text
 //! zeros | parts
@@ -18,7 +18,8 @@
 //! 48 checksum u64, seeded with the directory's incarnation: of the parts, then of bytes 0..48
 //! ```
 //!
-//! One part is written. Blank and [stray](is_stray) parts of other shards are ignored.
+//! A part describes one shard. This build writes only the part for the log's own shard. Parts for
+//! other shards are ignored if they are blank or [stray](is_stray).
 
 use twox_hash::XxHash3_64;
 
@@ -53,7 +54,7 @@ pub(crate) struct Summary {
 }
 
 /// The size of a summary for this number of records, rounded up to whole blocks.
-pub(crate) fn bytes(records: u64) -> u64 {
+pub(crate) fn padded_len(records: u64) -> u64 {
     let bytes = PART_BYTES + FOOTER_BYTES;
     (bytes as u64 + records * RECORD_BYTES as u64).next_multiple_of(BLOCK)
 }

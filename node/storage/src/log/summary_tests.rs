@@ -93,8 +93,9 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// The log fills three segments and part of a fourth. Checksums are skipped only in a segment that
-/// has a summary and whose predecessor has one too: here, the second and the third.
+/// The log fills three segments and part of a fourth. Startup skips a segment's batch checksums
+/// only if both that segment and the one before it have a summary. That holds for the second and
+/// the third.
 #[test]
 fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     let tmp = tempfile::tempdir().unwrap();
@@ -228,7 +229,7 @@ fn startup_scans_only_the_log_batches_that_are_not_indexed_yet() {
     assert_eq!(count_with_flips(tmp.path(), &[batch_of(17)]).unwrap(), 22);
 }
 
-/// The disk kept the summary, and lost batches that it lists.
+/// Simulates a disk that kept a segment summary but lost some of the batches that it lists.
 #[test]
 fn segment_summary_that_lists_lost_batches_is_ignored() {
     let tmp = tempfile::tempdir().unwrap();

@@ -1,10 +1,9 @@
 //! Determines the order of the segments from their first batches.
 //!
-//! Verifying a batch costs one read per large record. The header of a first batch is therefore
-//! trusted without that check when checksummed summaries confirm it: the previous segment's summary
-//! points to this batch, and this segment's summary points to the next segment. Such a batch was
-//! once written completely. Later corruption is detected when a record is read, as in any other
-//! batch.
+//! Verifying a batch costs one read per large record, so a segment's first batch is not verified if
+//! checksummed summaries confirm it. That is the case if the previous segment's summary points to
+//! this batch, and this segment's summary points to the next segment. The batch must then have been
+//! written completely. If it was corrupted later, reading its records detects that.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,7 +26,8 @@ pub(crate) struct Used {
 }
 
 impl Used {
-    /// Whether this segment's summary names `begins` as the batch that follows it.
+    /// Whether this segment's summary expects the next batch to have the number and previous
+    /// checksum in `begins`.
     pub fn leads_to(&self, begins: Link) -> bool {
         self.summary
             .as_ref()

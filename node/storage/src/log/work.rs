@@ -78,7 +78,7 @@ impl<'a> Work<'a> {
             if !head.has_records() {
                 head.start = index;
             }
-            let (header, checksum) = record::header(self.core.shard, record, head.last_sum);
+            let (header, checksum) = record::encode_header(self.core.shard, record, head.last_sum);
             head.last = Some(record.id);
             head.last_sum = checksum;
             self.new.push((record.id, checksum));

@@ -31,8 +31,8 @@ use crate::map::Failure;
 
 /// The delay that a simulation injects before writes and callbacks.
 const LATE: Duration = Duration::from_millis(30);
-/// Batches up to this size bypass the page cache even on the leader, because copying them there
-/// would delay the publisher's receipt.
+/// Batches up to this size bypass the page cache even on the leader, because the copy into the
+/// cache would delay the confirmation of a publish.
 const UNCACHED_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) struct Writer {
@@ -83,8 +83,8 @@ impl Writer {
         runner: Arc<dyn DiskRunner>,
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
-        // If the last segment has data, make its summary due at the first write. Otherwise a node
-        // that keeps restarting might never write a summary.
+        // If the last segment has data, write its summary right after the first batch. Otherwise a
+        // node that keeps restarting might never write a summary.
         let unsummarized =
             core.options.summary_records * u64::from(files.live.read().write_offset() > 0);
         Writer {
@@ -139,7 +139,7 @@ impl Writer {
             }
             let batch = self.next_batch();
             let closing = matches!(batch.last(), Some(Job::Close));
-            if let Err(error) = self.write(batch).await {
+            if let Err(error) = self.write_and_complete_jobs(batch).await {
                 return error;
             }
             if closing {
@@ -173,7 +173,7 @@ impl Writer {
         batch
     }
 
-    async fn write(&mut self, batch: Vec<Job>) -> Result<(), Error> {
+    async fn write_and_complete_jobs(&mut self, batch: Vec<Job>) -> Result<(), Error> {
         let bytes = batch.iter().map(Job::bytes).sum();
         self.core.writing.store(bytes, Ordering::Relaxed);
         if buggify("storage/writer/late_write") {
@@ -261,13 +261,13 @@ impl Writer {
         (live.last_number(), live.write_offset())
     }
 
-    /// Writes `work` as one batch. Segments with earlier copies of the log metadata may be
-    /// released, so `work` must include the metadata unless the metadata is blank.
+    /// Writes `work` as one batch. `work` must include the log metadata unless that is blank,
+    /// because the segments that hold earlier copies of the metadata may be reused.
     fn write_batch(&mut self, work: &mut Work) -> Result<(), Failure> {
         let bytes = batch::padded_len(usize::from(work.writes_head), work.record_bytes());
         let before = self.end_of_log();
         let within = self.core.memory.read().index.count_within(before.0);
-        let summary = summary::bytes(within + work.records.len() as u64);
+        let summary = summary::padded_len(within + work.records.len() as u64);
         self.files
             .ensure_space(bytes, summary, work.records.is_empty())?;
         let (segment, at) = self.end_of_log();
@@ -388,9 +388,9 @@ impl Writer {
         self.files.release(needed).map_err(Failure::Fatal)
     }
 
-    /// Runs the purges queued behind a batch that is blocked on a full log; otherwise nothing would
-    /// ever free space. Reordering is safe, because purging durable records is independent of
-    /// pending appends.
+    /// Runs the queued purges ahead of a batch that is waiting for space. Otherwise the purges
+    /// would wait for that batch, and nothing would free space for it. The reordering is safe,
+    /// because purging durable records does not affect pending appends.
     fn run_queued_purges(&mut self) -> Result<(), Error> {
         self.drain_queue();
         let (purges, rest): (Vec<Job>, Vec<Job>) =
@@ -416,8 +416,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Stops the log and returns the error for pending jobs. Being closed while waiting for space
-    /// is not a failure.
+    /// Stops the log and returns the error for the pending jobs. [`Error::Closed`] is not reported
+    /// as fatal: it only means that the log was closed while a write waited for space.
     fn stop(&self, error: Error) -> Error {
         let end = match error {
             Error::Closed => Error::Closed,

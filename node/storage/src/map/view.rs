@@ -30,9 +30,9 @@ impl Map {
         ))
     }
 
-    /// Calls `each` for about `bytes_max` of a table's rows after the key `after`, and advances
-    /// `after`. An empty key starts at the first row. Returns the bytes visited, which is 0 at the
-    /// end of the table.
+    /// Calls `each` for the table's rows after the key `after`, until about `bytes_max` were
+    /// visited. An empty `after` starts at the first row. Sets `after` to the last key visited, and
+    /// returns the bytes visited: 0 at the end of the table.
     pub fn walk(
         &self,
         table: Table,

@@ -14,14 +14,14 @@ use super::shared::Levels;
 use crate::error::Error;
 use crate::map::{Failure, Map};
 
-/// How late [`Bug::SwitchBeforeRows`] writes the last rows.
+/// The delay with which the injected bug [`Bug::SwitchBeforeRows`] writes a snapshot's last rows.
 const LATER: Duration = Duration::from_secs(2);
 
 impl Flusher {
-    /// Creates the LMDB environment for an incoming snapshot. A partly received snapshot is
-    /// discarded, because its sender has given up. Fails if a complete snapshot awaits
-    /// installation.
-    pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
+    /// Creates the LMDB environment for the incoming snapshot `number`, of about `bytes`. An
+    /// earlier snapshot that arrived only in part is discarded, because its sender has given up.
+    /// Fails if a complete snapshot awaits installation.
+    pub(super) fn begin_snapshot(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
         if self.is_complete {
             return Err(Error::SnapshotWaits {
                 shard: self.core.shard,
@@ -43,7 +43,7 @@ impl Flusher {
         let mut fresh = self.take_incoming(number)?;
         let shard = self.core.shard;
         match self
-            .write(&mut fresh, false, |fresh| fresh.put(shard, group))
+            .write_with_retries(&mut fresh, false, |fresh| fresh.put(shard, group))
             .await
         {
             Ok(()) => {
@@ -57,7 +57,8 @@ impl Flusher {
         }
     }
 
-    /// Blocks other snapshots until this one is installed or abandoned.
+    /// Marks the incoming snapshot `number` as complete. No other snapshot can start until this one
+    /// is installed or abandoned.
     pub(super) fn mark_snapshot_complete(&mut self, number: u64) -> Result<(), Error> {
         self.fresh = Some(self.take_incoming(number)?);
         self.is_complete = true;
@@ -71,7 +72,8 @@ impl Flusher {
         }
     }
 
-    /// Replaces the state with the snapshot. The old state stays valid until the rename.
+    /// Replaces the state with the incoming snapshot `number`. The old state stays valid until the
+    /// snapshot's directory is renamed into place.
     pub(super) async fn install(&mut self, number: u64, last: FinalGroup) -> Result<(), Error> {
         let mut fresh = self.take_incoming(number)?;
         let shard = self.core.shard;
@@ -79,10 +81,10 @@ impl Flusher {
         // Waits for space if necessary, because an error here would stop the Raft core.
         let written = async {
             if !early {
-                self.write(&mut fresh, true, |fresh| fresh.put(shard, &last.group))
+                self.write_with_retries(&mut fresh, true, |fresh| fresh.put(shard, &last.group))
                     .await?;
             }
-            self.write(&mut fresh, true, |fresh| {
+            self.write_with_retries(&mut fresh, true, |fresh| {
                 fresh.complete(shard, &last, early)
             })
             .await
@@ -120,7 +122,11 @@ impl Flusher {
     fn switch_environment(&self, map: Map, disk_rows: u64, applied: Applied) {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
-        self.core.changes.lock().upgrade().inspect(|it| it.fail());
+        self.core
+            .changes
+            .lock()
+            .upgrade()
+            .inspect(|it| it.invalidate());
         self.core.gaps.lock().clear();
         if levels.map.is_stopping() {
             map.stop_waiting_for_space();
@@ -148,7 +154,7 @@ impl Flusher {
 
     /// Retries `write` until it succeeds, growing the LMDB map as needed. If space runs out, this
     /// fails, unless `at_the_end` is set: the final writes of a snapshot wait for space.
-    pub(super) async fn write(
+    pub(super) async fn write_with_retries(
         &self,
         fresh: &mut Fresh,
         at_the_end: bool,
@@ -160,8 +166,8 @@ impl Flusher {
                     let grown = fresh.map().recover(failure, &*self.runner, || ()).await;
                     grown.map_err(|error| self.fail(error))?;
                 }
-                // Wait through the live environment, not the new one, so that the wait shows in the
-                // node's status and is cancelled when the node stops.
+                // Call `recover` on the live environment, not on the new one. The wait then shows
+                // in the node's status, and is cancelled when the node stops.
                 Failure::Full | Failure::DiskFull if at_the_end => {
                     self.core
                         .map()

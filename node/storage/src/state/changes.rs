@@ -1,4 +1,5 @@
-//! Collects the keys that entries change, for a reader that copies the state while it is in use.
+//! Collects the keys that applied entries change, so that a copy of the live state can be brought
+//! up to date.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,12 +24,12 @@ struct Keys {
 }
 
 impl State {
-    /// Starts collecting changed keys, holding at most `bytes_max` of them. Only one collection can
-    /// be active, so an earlier one is invalidated.
+    /// Starts collecting changed keys, up to a total key size of `bytes_max`. Only one collection
+    /// can be active, so an earlier one is invalidated.
     pub fn collect_changes(&self, bytes_max: usize) -> Changes {
         let collected = Arc::new(Collected(Mutex::new(Some(Keys::new(bytes_max)))));
         let earlier = std::mem::replace(&mut *self.core.changes.lock(), Arc::downgrade(&collected));
-        earlier.upgrade().inspect(|it| it.fail());
+        earlier.upgrade().inspect(|it| it.invalidate());
         Changes(collected)
     }
 }
@@ -59,7 +60,7 @@ impl Collected {
         }
     }
 
-    pub(super) fn fail(&self) {
+    pub(super) fn invalidate(&self) {
         *self.0.lock() = None;
     }
 }

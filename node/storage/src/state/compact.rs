@@ -2,8 +2,9 @@
 //! tables are copied to a new environment, which replaces the old one in the same way as a snapshot
 //! ([`super::fresh`]).
 //!
-//! Compaction runs in the flush actor, so the disk does not change meanwhile and the overlays are
-//! valid for both environments.
+//! Compaction runs in the flush actor, so no flush changes the rows on disk meanwhile. The
+//! overlays, which hold the unflushed rows in memory, therefore apply equally to the old and the
+//! new environment.
 
 use std::sync::Arc;
 
@@ -94,7 +95,7 @@ impl Flusher {
                 fresh.map().sync()
             }
         };
-        self.write(fresh, false, complete).await
+        self.write_with_retries(fresh, false, complete).await
     }
 
     async fn copy_part(&self, part: Part, old: &Map, fresh: &mut Fresh) -> Result<(), Error> {
@@ -124,7 +125,7 @@ impl Flusher {
                     Ok(())
                 })
             };
-            self.write(fresh, false, append).await?;
+            self.write_with_retries(fresh, false, append).await?;
         }
         Err(Error::Closed)
     }

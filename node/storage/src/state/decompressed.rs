@@ -1,5 +1,6 @@
-//! A small cache of decompressed blocks. Consumers that lease single messages, as with order by
-//! key, would otherwise decompress a block once for each of its messages.
+//! A small cache of decompressed blocks of messages. Some consumers lease one message at a time,
+//! for example in a subscription ordered by key. Without the cache, a block would be decompressed
+//! once for each of its messages.
 
 use std::collections::VecDeque;
 
@@ -11,8 +12,9 @@ const BYTES_MAX: usize = 4 << 20;
 /// The maximum number of cached blocks, which bounds the linear search.
 const BLOCKS_MAX: usize = 64;
 
-/// Compressed blocks with their contents, the most recently used last. Lookups compare whole
-/// blocks, because a user could craft two blocks with the same checksum.
+/// Compressed blocks with their contents, the most recently used last. Lookups compare the whole
+/// compressed block and not a checksum, because a user could craft two blocks with the same
+/// checksum.
 #[derive(Default)]
 pub(crate) struct Decompressed(Mutex<VecDeque<(Box<[u8]>, Bytes)>>);
 

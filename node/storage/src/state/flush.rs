@@ -64,7 +64,7 @@ pub(crate) async fn run(
                 number,
                 bytes,
                 done,
-            } => drop(done.send(flusher.begin(number, bytes))),
+            } => drop(done.send(flusher.begin_snapshot(number, bytes))),
             Job::Rows {
                 number,
                 group,
@@ -101,8 +101,9 @@ impl Flusher {
         if let Some(last) = applied_state.last
             && !planted(Bug::FlushAheadOfLog)
         {
-            // Never flush ahead of the log. If the log fails, it reports that itself, and reads
-            // still find the unflushed rows in the frozen overlay.
+            // Wait for the log, because the state on disk must never be ahead of it. If the log
+            // fails, the log reports the error itself. The unflushed rows then stay readable in the
+            // frozen overlay.
             self.core
                 .log
                 .wait_durable(last.index)
@@ -136,11 +137,11 @@ impl Flusher {
             needed.bytes = put_rows(shard, map, txn, overlay.iter(), before)?;
             applied::save(map, txn, applied_state)?;
             disk_rows = map.rows.len(txn)?;
-            needed.from = in_log::first(map, txn)?;
+            needed.from = in_log::first_referenced_index(map, txn)?;
             Ok(())
         };
-        // Exempt from the quota: the server stops accepting data well before the quota is reached,
-        // and a flush also carries the deletes that free pages.
+        // A flush is exempt from the quota: the server stops accepting data well before the quota
+        // is reached, and a flush also carries the deletes that free pages.
         self.core.map().write(None, &mut fill, || ())?;
         let mut levels = self.core.levels.write();
         levels.frozen = None;
@@ -197,12 +198,12 @@ impl Flusher {
                 in_log::remove_reference(map, txn, &key, index)?;
                 needed.bytes -= u64::from(place.len);
             }
-            needed.from = in_log::first(map, txn)?;
+            needed.from = in_log::first_referenced_index(map, txn)?;
             Ok(())
         };
         core.map().write(None, &mut fill, || ())?;
-        // Taking the lock waits for readers whose rows still point into the log. Only then may the
-        // log purge the copied bodies.
+        // Taking the write lock waits for current readers, which may still see rows that point into
+        // the log. The log may purge the copied bodies only after those readers finish.
         let mut levels = core.levels.write();
         levels.needed = needed;
         core.update_unflushed_bytes(&levels);

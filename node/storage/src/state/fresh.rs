@@ -6,8 +6,8 @@
 //! opens the highest generation and removes everything else. A crash therefore leaves either the
 //! old state or the new one, never a mixture.
 //!
-//! Memory use is that of one transaction. LMDB keeps the pages of its largest transaction for
-//! reuse, so the environment is closed and reopened before it goes live.
+//! Only one transaction is in memory at a time. LMDB keeps the memory of its largest transaction
+//! for reuse, so the environment is closed and reopened before it goes live to free that memory.
 
 use std::path::PathBuf;
 
@@ -115,8 +115,8 @@ impl Fresh {
         Ok(())
     }
 
-    /// Checks the row count, writes the last applied entry and syncs. `early` skips the check for
-    /// [`Bug::SwitchBeforeRows`].
+    /// Checks the row count, writes the last applied entry and syncs. `early` is set only by the
+    /// injected bug [`Bug::SwitchBeforeRows`], and skips the check.
     pub fn complete(&self, shard: ShardId, last: &FinalGroup, early: bool) -> Result<(), Failure> {
         if self.rows != last.rows && !early {
             let what = format!("wrote {} records, expected {}", self.rows, last.rows);

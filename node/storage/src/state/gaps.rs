@@ -1,4 +1,5 @@
-//! Caches the key ranges that the current entry found empty, so that it does not scan them again.
+//! Caches the key ranges that were found empty while applying entries, so that they are not scanned
+//! again.
 //!
 //! A queue's rows are added at one end and removed at the other, and a removed row remains as a
 //! tombstone until the next flush. Each search for the first row would have to skip all these

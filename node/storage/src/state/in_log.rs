@@ -2,10 +2,10 @@
 //! to the body in the log. The body is thus written to disk just once, provided that the message is
 //! acknowledged before that part of the log is purged.
 //!
-//! The LMDB table `in_log` tracks the records that are still referenced. Its keys are
+//! The LMDB table `in_log` lists the log records that rows still point to. Its keys are
 //! `index u64 BE | key of the row`, and its values `length u32 LE | xxh3-64 of key and length`. It
-//! is updated in the same transactions as the rows. If a referenced record must be purged, the body
-//! is first copied into its row.
+//! is updated in the same transactions as the rows. Before a listed record is purged, its bodies
+//! are copied into their rows.
 
 use bytes::Bytes;
 use heed::{RoTxn, RwTxn};
@@ -127,7 +127,7 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &Log) -> Result<Needed, Error> {
 }
 
 /// The lowest log index that a row references.
-pub(crate) fn first(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
+pub(crate) fn first_referenced_index(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
     let row = map.in_log.first(txn).map_err(|e| read_error(map, &e))?;
     row.map(|(key, value)| parse_reference(map, key, value).map(|(index, ..)| index))
         .transpose()

@@ -80,9 +80,10 @@ impl Installer {
     /// write error.
     ///
     /// # Errors
-    /// [`Error::BadChunk`] if it is corrupt or its keys are out of order,
-    /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotReplaced`], or why the state stopped. The
-    /// installer is unusable afterwards.
+    /// The installer is unusable after any of these:
+    /// - [`Error::BadChunk`] if the chunk is corrupt or its keys are out of order.
+    /// - [`Error::NoSpaceForSnapshot`], [`Error::SnapshotReplaced`].
+    /// - The error that stopped the state.
     pub async fn chunk(&mut self, bytes: Bytes) -> Result<(), Error> {
         let shard = self.state.core.shard;
         let last_key = &mut self.last_key;
@@ -161,8 +162,8 @@ impl Installer {
 }
 
 /// A completely received snapshot. No other snapshot can start until this one is installed or
-/// dropped. Raft changes its log before it installs a snapshot, and would stop if the snapshot had
-/// been replaced meanwhile.
+/// dropped. The reason is that Raft changes its log before it installs a snapshot. If the snapshot
+/// were gone by then, Raft would have to stop.
 pub struct Arrived(Installer);
 
 impl Arrived {

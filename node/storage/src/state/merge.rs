@@ -47,8 +47,8 @@ pub(crate) struct Disk<'a> {
 
 impl<'a> Disk<'a> {
     /// Creates a view of the rows on disk. Its LMDB transaction opens only at the first read. The
-    /// caller must keep `levels` locked while this value exists, so that the disk still matches the
-    /// overlays then.
+    /// caller must keep `levels` locked while this value exists, so that the transaction sees the
+    /// rows that belong with the current overlays.
     pub fn new(core: &'a Core, levels: &Levels) -> Disk<'a> {
         Disk {
             core,

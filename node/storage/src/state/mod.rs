@@ -1,10 +1,11 @@
-//! The state machine's rows for one shard: an ordered in-memory overlay on top of an LMDB
-//! environment.
+//! The state machine's rows for one shard. They are stored in LMDB, except for recent changes,
+//! which are held in sorted in-memory maps called overlays.
 //!
 //! Reads check the levels from newest to oldest: the current entry's writes, the active overlay,
-//! the frozen overlay being flushed, and the disk. A flush freezes the active overlay, waits until
-//! all its entries are durable in the log, and writes it with the applied id in one synced
-//! transaction. The on-disk state therefore always corresponds to an entry in the log.
+//! the frozen overlay being flushed, and the disk. A flush freezes the active overlay and waits
+//! until the entries that produced it are durable in the log. It then writes the overlay and the
+//! last applied log id in one synced transaction. The on-disk state therefore always corresponds to
+//! an entry in the log.
 //!
 //! A flush starts when the active overlay exceeds its size limit, or on a call to [`State::flush`].
 //! This module has no timer: the node makes that call about once a second.
@@ -82,9 +83,9 @@ impl State {
     /// actor.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], including when the log was purged beyond the state or lacks records that
-    /// the state references; [`Error::Foreign`], [`Error::NewerFormat`], [`Error::Identity`],
-    /// [`Error::Disk`].
+    /// - [`Error::Corrupt`], also if the log was purged beyond the state's last applied entry, or
+    ///   lacks records that rows point to.
+    /// - [`Error::Foreign`], [`Error::NewerFormat`], [`Error::Identity`], [`Error::Disk`].
     pub fn open(
         dir: &DataDir,
         log: &Log,
@@ -164,8 +165,9 @@ impl State {
         self.core.levels.read().flushed
     }
 
-    /// The first log index that is still needed: by rows on disk, by an outgoing snapshot, or to
-    /// replay the entries after [`State::flushed`] on restart.
+    /// The first log index that must not be purged. Records are needed for the message bodies that
+    /// rows on disk or outgoing snapshots point to, and to replay the entries after
+    /// [`State::flushed`] on restart.
     pub fn needed_from(&self) -> u64 {
         let held = self.core.held.lock();
         let levels = self.core.levels.read();
@@ -188,7 +190,7 @@ impl State {
                 .map_or(0, |(frozen, _)| frozen.memory_bytes())
     }
 
-    /// The total size of the bodies in the log that rows on disk reference, in bytes.
+    /// The total size of the message bodies that are stored in the log for rows on disk, in bytes.
     pub fn bytes_in_log(&self) -> u64 {
         self.core.levels.read().needed.bytes
     }
@@ -246,8 +248,8 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.stop_reason()))
     }
 
-    /// Verifies about one more MiB of the log and the state. Corruption stops the state, as with
-    /// any other read.
+    /// Verifies about one more MiB of the log and the state, continuing from `so_far`. Finding
+    /// corruption stops the state, as it does in any other read.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Disk`], or why the state stopped.

@@ -8,7 +8,7 @@ use super::key::Key;
 use super::row::Value;
 
 /// Values below this size are copied out of their log entry. A long-lived row would otherwise keep
-/// the whole entry in memory, which can be hundreds of times larger.
+/// the whole entry in memory, and an entry can be hundreds of times larger than the value.
 const COPY_BELOW: usize = 16 << 10;
 /// The approximate memory overhead of one row, for the tree and the value's buffer.
 const ROW_COST: u64 = 128;
@@ -64,8 +64,8 @@ impl Overlay {
         }
     }
 
-    /// The changes from `key` on, ascending. There is no upper bound, because that would cost a
-    /// second search of the tree.
+    /// The changes from `key` on, ascending. The caller checks the upper bound itself, because a
+    /// bounded range would cost a second search of the tree.
     pub fn from(&self, key: &Key) -> impl Iterator<Item = (&Key, &Option<Value>)> {
         self.rows.range(key..)
     }

@@ -1,7 +1,7 @@
 //! The on-disk format of a row's value: `0 checksum u64 LE | 8 kind | 9 value`. Kind 0 is an inline
 //! value. Kind 1 is a location in the log: `index u64 LE, offset u32 LE, length u32 LE`. The
-//! checksum is the xxh3-64 of the bytes after the kind, seeded with the kind and the xxh3-64 of the
-//! key, so a value stored under the wrong key is also detected.
+//! checksum is the xxh3-64 of the bytes after the kind. Its seed is the kind plus the xxh3-64 of
+//! the key, so a value stored under the wrong key is also detected.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -31,15 +31,15 @@ pub(crate) enum Stored<'a> {
 
 /// The checksum and kind that precede a value stored in the row itself.
 pub(crate) fn inline_header(key: &[u8], value: &[u8]) -> [u8; HEADER_BYTES] {
-    header(key, INLINE, value)
+    encode_header(key, INLINE, value)
 }
 
 /// The checksum and kind that precede a reference to a value in the log.
 pub(crate) fn place_header(key: &[u8], place: &[u8]) -> [u8; HEADER_BYTES] {
-    header(key, IN_LOG, place)
+    encode_header(key, IN_LOG, place)
 }
 
-fn header(key: &[u8], kind: u8, value: &[u8]) -> [u8; HEADER_BYTES] {
+fn encode_header(key: &[u8], kind: u8, value: &[u8]) -> [u8; HEADER_BYTES] {
     let sum = XxHash3_64::oneshot_with_seed(
         XxHash3_64::oneshot(key).wrapping_add(u64::from(kind)),
         value,
@@ -62,7 +62,7 @@ pub(crate) fn read<'a>(shard: u32, key: &[u8], row: &'a [u8]) -> Result<Stored<'
         .split_first_chunk::<HEADER_BYTES>()
         .ok_or_else(|| bad("it is too short"))?;
     let kind = found[HEADER_BYTES - 1];
-    if *found != header(key, kind, value) && !planted(Bug::ChecksumIgnored) {
+    if *found != encode_header(key, kind, value) && !planted(Bug::ChecksumIgnored) {
         return Err(bad("checksum mismatch"));
     }
     match kind {

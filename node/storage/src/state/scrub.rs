@@ -21,7 +21,7 @@ enum At {
     #[default]
     Beginning,
     /// Checking the log records `next..end`. `end` is fixed when the scrub starts, because a busy
-    /// cluster writes faster than a scrub reads.
+    /// cluster writes faster than a scrub reads, and the scrub would never finish.
     Log {
         next: u64,
         end: u64,
@@ -50,7 +50,7 @@ impl Scrub {
             At::Log { next, end } if next < end => {
                 let (next, bytes) = core
                     .log
-                    .check(next, end, STEP_BYTES)
+                    .verify_on_disk(next, end, STEP_BYTES)
                     .map_err(|e| core.handle_read_error(e))?;
                 (At::Log { next, end }, bytes)
             }

@@ -31,12 +31,13 @@ pub(crate) struct Core {
     /// A cache of key ranges known to hold no rows. A `StateWriter` takes it, and puts it back when
     /// it commits.
     pub gaps: Mutex<Gaps>,
-    /// Where commits report the keys that they change, if anyone collects them.
+    /// The collector of changed keys, if [`State::collect_changes`](super::State::collect_changes)
+    /// has started one. Each commit adds its keys.
     pub changes: Mutex<std::sync::Weak<super::changes::Collected>>,
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
     pub decompressed: super::decompressed::Decompressed,
-    /// For each log index from which outgoing snapshots need the log, the number of such snapshots.
+    /// Counts the outgoing snapshots by the first log index that each one needs.
     pub held: Mutex<BTreeMap<u64, usize>>,
     /// The extra bytes that LMDB would need if all rows were flushed and all message bodies were
     /// copied from the log.
@@ -121,7 +122,7 @@ pub(crate) struct Levels {
     pub frozen: Option<(Arc<Overlay>, Applied)>,
     pub applied: Applied,
     pub flushed: Option<LogId>,
-    /// The log data that the rows on disk reference.
+    /// The part of the log that holds message bodies for the rows on disk.
     pub needed: Needed,
     /// The number of rows on disk, ignoring both overlays.
     pub disk_rows: u64,

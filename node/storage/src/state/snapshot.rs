@@ -86,7 +86,8 @@ impl Snapshot {
         };
         let view = map.long_view()?;
         let applied = applied::load(&map, view.txn())?;
-        let holds = in_log::first(&map, view.txn()).map_err(|e| core.handle_read_error(e))?;
+        let holds = in_log::first_referenced_index(&map, view.txn())
+            .map_err(|e| core.handle_read_error(e))?;
         let bytes = map.quota(0).used_bytes + in_log_bytes + in_log_bytes / 4;
         if let Some(index) = holds {
             *held.entry(index).or_default() += 1;
@@ -163,8 +164,8 @@ impl Snapshot {
         }))
     }
 
-    /// Reads the chunks in a disk actor, one ahead of the consumer, so that page faults block no
-    /// other task.
+    /// Moves the reading to a disk actor, which stays one chunk ahead of the caller. Page faults in
+    /// LMDB's memory map then block no other task.
     pub fn read_ahead(mut self) -> Chunks {
         let runner = Arc::clone(&self.core.runner);
         let (sender, read) = mpsc::channel(1);
@@ -263,7 +264,7 @@ impl Chunks {
             .map_err(|_| Error::Closed)
     }
 
-    /// The next chunk, or `None` at the end, which is returned only once. Cancel safe.
+    /// The next chunk, or `None` at the end. `None` is returned only once. Cancel safe.
     ///
     /// # Errors
     /// As [`Snapshot::next_chunk`]; [`Error::Closed`] if the actor has ended.

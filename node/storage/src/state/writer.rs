@@ -29,8 +29,8 @@ impl State {
         StateWriter::new(self, None)
     }
 
-    /// Starts applying the log entry at `index`. Bodies that are slices of its payload stay in the
-    /// log.
+    /// Starts applying the log entry at `index`. A message body that is a slice of `payload` stays
+    /// in the log, and its row only points to it.
     pub fn write_entry(&self, index: u64, payload: &Bytes) -> StateWriter<'_> {
         StateWriter::new(
             self,
@@ -51,8 +51,8 @@ pub struct StateWriter<'a> {
     /// A cache of key ranges known to hold no rows, updated with this entry's changes. Discarded if
     /// the entry is not committed.
     gaps: RefCell<Gaps>,
-    /// The last row that was read, cached until the next write. A transaction reads a key to check
-    /// it, and then reads it again.
+    /// The last row that was read, cached until the next write. This helps Quorate's transactions,
+    /// which read a key to check it and then read it again.
     last_read: RefCell<Option<(Key, Option<Bytes>)>>,
     // Drop order matters: the read transaction in `disk` must end before `levels` is unlocked.
     disk: Disk<'a>,
@@ -88,12 +88,12 @@ impl<'a> StateWriter<'a> {
         quorate_machine::apply_as(versions, self, entry)
     }
 
-    /// Publishes the changes together with the entry's id, and with the membership if the entry set
-    /// one.
+    /// Makes the changes visible to readers, and records `applied` as the last applied entry.
+    /// `membership` is the new membership, if the entry set one.
     ///
     /// # Errors
-    /// Why the state stopped, or [`Error::Misuse`] for an entry that is not newer than the last;
-    /// nothing was published.
+    /// [`Error::Misuse`] if the entry is not newer than the last applied one, or the error that
+    /// stopped the state. The changes are then discarded.
     pub fn commit(self, applied: LogId, membership: Option<Bytes>) -> Result<(), Error> {
         let StateWriter {
             state,
