@@ -1,8 +1,9 @@
 //! Tracks members that restart with new addresses.
 //!
-//! Each node announces its addresses in the hello handshake. If they differ from the membership,
-//! they are verified, and used for connections once the member responds there. The leader then
-//! writes them into the membership, which becomes authoritative again.
+//! Each node announces its addresses in the hello handshake, the first call between two peers. If
+//! the announced addresses differ from those in the membership, the receiver checks that the member
+//! responds there, and then uses them for its connections. The leader also writes them into the
+//! membership, so that the membership is up to date again.
 
 use std::collections::BTreeMap;
 
@@ -39,9 +40,9 @@ pub struct Addresses {
     /// This node's id and addresses.
     own: (u64, Place),
     claims: Mutex<BTreeMap<u64, Place>>,
-    /// For each member that has moved: its addresses in the membership, and its actual addresses.
-    /// The actual addresses are used only while the membership still has the old ones. Any later
-    /// change to the membership record is newer, and wins.
+    /// For each member that has moved: its old addresses from the membership, and its actual
+    /// addresses. The actual addresses are used only while the membership still has the old ones.
+    /// If the membership gets any other addresses, those are newer and take precedence.
     moved: Mutex<BTreeMap<u64, (Place, Place)>>,
 }
 
@@ -77,8 +78,8 @@ impl Addresses {
         }
     }
 
-    /// Overwrites the addresses in the membership record `written` if the member has moved. Returns
-    /// whether they changed.
+    /// If member `id` has moved, puts its actual addresses into `written`, a copy of its membership
+    /// record. Returns whether that changed the addresses.
     pub(crate) fn update_addresses(&self, id: u64, written: &mut Peer) -> bool {
         let moved = self.moved.lock();
         let found = moved

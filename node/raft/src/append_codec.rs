@@ -1,8 +1,9 @@
 //! The gRPC framing of a replication stream's requests, without copying large entries.
 //!
-//! tonic copies every message into a buffer of its own, on both sides. Here a large payload travels
-//! as its own HTTP/2 frame, from the leader's log entry to the follower's. The bytes are ordinary
-//! gRPC, so either side may be a release that uses tonic's codec.
+//! tonic's codec copies every message into its own buffer, on both the sender and the receiver.
+//! This codec instead sends a large payload as a separate HTTP/2 frame, which both sides share with
+//! their log entry. The bytes on the wire are ordinary gRPC, so the peer may run a release that
+//! uses tonic's codec.
 
 use std::collections::VecDeque;
 use std::task::{Poll, ready};

@@ -1,5 +1,5 @@
-//! A partially received snapshot. It outlives its stream, so that another stream can resume the
-//! transfer, but does not survive a restart.
+//! A partially received snapshot. It is kept when the gRPC stream that delivers it fails, so that a
+//! new stream can resume the transfer. It does not survive a restart.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use twox_hash::XxHash3_128;
 
-/// How long a sender tries to resume after losing its stream.
+/// How long a sender tries to resume a snapshot transfer after its gRPC stream has failed.
 pub(crate) const RESUME_WITHIN: Duration = Duration::from_secs(15);
 
 /// A running hash of a snapshot's chunks. If sender and receiver have the same digest, the receiver
@@ -77,7 +77,8 @@ impl IncomingSnapshot {
         ticket
     }
 
-    /// Detaches the current stream and returns the digest of the chunks received so far.
+    /// Stops accepting chunks from the current stream. Returns the digest of the chunks received so
+    /// far, or `None` if there is no partial snapshot.
     pub async fn interrupt(&self) -> Option<Digest> {
         let mut part = self.0.lock().await;
         let part = part.as_mut()?;
@@ -85,7 +86,8 @@ impl IncomingSnapshot {
         Some(part.digest)
     }
 
-    /// Attaches a stream that resumes after the chunks with this digest.
+    /// Lets a new stream continue the transfer, and returns its ticket. Fails unless `after` is the
+    /// digest of the chunks received so far.
     pub async fn resume(&self, after: &[u8]) -> Result<Ticket, ReceiveError> {
         let mut part = self.0.lock().await;
         let ticket = Ticket::default();
@@ -125,8 +127,8 @@ impl IncomingSnapshot {
         Ok((part.installer, part.digest))
     }
 
-    /// Discards a partial snapshot that has no stream: after the resume window, or at once if disk
-    /// space is low.
+    /// Discards the partial snapshot if no stream is delivering it and the sender's time to resume
+    /// has passed. If disk space is low, it does not wait for that time.
     pub fn expire(&self, is_low_on_space: bool) {
         if let Ok(mut part) = self.0.try_lock() {
             let is_due = |part: &PartialSnapshot| {

@@ -16,7 +16,7 @@ pub struct AgreedTime {
     /// The latest time that a majority has reached, in milliseconds since 1970; 0 if too few clocks
     /// are known.
     pub wall_ms: u64,
-    /// The number of voters whose clocks are unknown. Including them might give a later time.
+    /// The number of voters whose clocks are unknown. If they were known, `wall_ms` might be later.
     pub unheard: usize,
 }
 

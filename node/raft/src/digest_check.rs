@@ -1,14 +1,16 @@
-//! Detects replica divergence at run time (guarantee P10): replicas that applied the same entries
-//! must hold the same rows.
+//! Detects replica divergence at run time (P10 in docs/guarantees.md): replicas that applied the
+//! same entries must hold the same rows.
 //!
-//! Each replica keeps the state digests of its recent checkpoints; on an idle cluster the leader's
-//! current index also counts as one. A heartbeat requests the digest at a checkpoint, and the
-//! response carries it. On a mismatch the leader requests that digest from all members, and any
-//! replica that disagrees with a majority of the voters is stopped, including the leader. If no
-//! majority emerges in time, because too few respond or all differ, the followers that differ from
-//! the leader are stopped: the correct state is unknown, and running with both is worse.
+//! Each replica records the digest of its state at regular log indexes, called checkpoints. On an
+//! idle cluster, the leader's current index is a checkpoint too. A heartbeat requests the digest at
+//! a checkpoint, and the response carries it.
 //!
-//! A reported digest stays valid across leader changes, because an applied index is committed.
+//! On a mismatch, the leader requests that digest from all members. Any replica that disagrees with
+//! a majority of the voters is stopped, including the leader. There may be no majority in time,
+//! because too few respond or all differ. The followers that differ from the leader are then
+//! stopped: the correct state is unknown, but running with two different states is worse.
+//!
+//! A reported digest stays valid across leader changes, because it covers only committed entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -114,8 +116,9 @@ impl Checkpoints {
         kept.push_back(checkpoint);
     }
 
-    /// The checkpoint to report to the leader: the one at the index that it `asked` for, or else
-    /// the newest. `now` is the state's current index and digest.
+    /// The checkpoint to report to the leader. It has the same index as the leader's checkpoint
+    /// `asked` if this replica knows its digest there, and is otherwise the newest one. `now` is
+    /// the state's current index and digest.
     pub(crate) fn checkpoint_for_response(
         &self,
         asked: Option<Checkpoint>,
@@ -219,8 +222,8 @@ impl Comparison {
         self.found.lock().agreed.clone()
     }
 
-    /// Records a follower's digest. Returns a fatal error if this replica has diverged. `voters` is
-    /// called only during a dispute.
+    /// Records a follower's digest. Returns a fatal error if this replica has diverged. `voters`
+    /// returns the voters' ids, and is called only while a mismatch is being resolved.
     pub(crate) fn record_follower_digest(
         &self,
         node: u64,

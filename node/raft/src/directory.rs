@@ -1,6 +1,6 @@
-//! The client of the `Directory` service, with which nodes spread the catalogue and reach shards of
-//! which they have no replica. Every call has a deadline, and an error says why there was no
-//! answer.
+//! The client of the `Directory` service. Nodes use that service to distribute the catalogue, and
+//! to reach shards that have no local replica. Every call has a deadline, and an error says why
+//! there was no answer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -116,7 +116,8 @@ impl Links {
             .namespaces)
     }
 
-    /// Sends an encoded command that relays data between partitions to the target shard's leader.
+    /// Sends an encoded relay command to the leader of the target shard. Such a command carries
+    /// data from one partition to another.
     pub async fn relay(&self, addr: &str, request: RelayRequest) -> Result<RelayResponse, String> {
         let transfer = Duration::from_secs((request.command.len() / RELAY_BYTES_PER_SECOND) as u64);
         self.call_with_timeout(
@@ -127,7 +128,8 @@ impl Links {
         .await
     }
 
-    /// Sends an encoded import command to the leader of the shard that receives data in a split.
+    /// Sends an encoded import command during a split. `addr` is the leader of the shard that
+    /// receives the data.
     pub async fn import(
         &self,
         addr: &str,
@@ -209,7 +211,8 @@ impl Links {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, String> {
         let Ok(answer) = tokio::time::timeout(deadline, call).await else {
-            // The connection may be dead, or lead to a host that no longer has the address.
+            // Drop the cached connection: it may be dead, or lead to a host that no longer has the
+            // address.
             self.open.lock().remove(addr);
             return Err(TIMED_OUT.into());
         };

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::disk_policy::Report;
 
-/// The local node's disk health and drain status.
+/// The local node's disk health, and whether the node is drained: asked to give up leadership.
 pub struct Health {
     log: Log,
     state: State,
@@ -137,7 +137,7 @@ impl Health {
         self.log.queued_bytes() > self.log.queue_bytes_max()
     }
 
-    /// Records whether the Raft core answered a leader in time.
+    /// Records whether the Raft core answered the leader's latest heartbeat in time.
     pub fn record_core_response(&self, in_time: bool) {
         self.progress.lock().unanswered = (!in_time).then(Instant::now);
     }

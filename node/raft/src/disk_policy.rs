@@ -1,19 +1,20 @@
 //! Decides from the voters' disk reports whether to accept new data and which node should lead.
 //! Pure functions: nothing here reads a clock or a disk.
 //!
-//! A commit needs a majority with free space. The leader accepts new data while a majority of the
-//! voters is known to have more free space than their reserves, and starts rejecting data before
-//! that majority is lost. The reserves remain for operations that free space (settles, purges,
-//! deletes). A full voter is treated like one that is down, so a full minority blocks nothing.
-//! Replication to a follower that the quorum does not need pauses before its disk is completely
-//! full, so that the follower has space to catch up from a snapshot once the state has shrunk.
+//! Each node has a reserve of disk space for operations that free space: settles, purges and
+//! deletes. A commit needs a majority with free space, so the leader accepts new data only while a
+//! majority of the voters is known to have more free space than their reserves. A full voter is
+//! treated like one that is down, so a full minority blocks nothing.
+//!
+//! If the quorum does not need a nearly full follower, the leader pauses replication to it. The
+//! follower thus keeps enough space to catch up from a snapshot once the state has shrunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_simpoint::{Bug, planted};
 
-/// How many entries a successor may lag behind the leader. A larger lag would delay the handover.
+/// How many entries the next leader may lag behind this one. More would delay the handover.
 pub const LAG_ENTRIES_MAX: u64 = 256;
 
 /// A node's report on its disk and its fitness to lead.
@@ -32,8 +33,8 @@ pub struct Report {
     /// How far the node's wall clock is ahead of the leader's, in milliseconds. Network delay
     /// lowers this value.
     pub ahead_ms: i64,
-    /// The node's last log index. A new leader needs it for paused followers: it sends them no
-    /// entries, and so has no other way to learn where their logs end.
+    /// The node's last log index. A new leader sends no entries to a follower that is paused for
+    /// lack of space, so this is its only way to learn where that follower's log ends.
     pub last_index: u64,
 }
 
@@ -42,7 +43,7 @@ pub struct Report {
 pub enum Level {
     /// Free space is below the reserve.
     Short,
-    /// Free space is close to the reserve, so a leader tries to hand over.
+    /// Free space is just above the reserve, so a leader tries to hand over its leadership.
     Low,
     /// Enough space to keep leading, but not to take over from a `Low` leader. That leader's own
     /// free space may rise to this level a moment later, so a handover would gain nothing.
@@ -103,8 +104,8 @@ pub struct Voters<'a> {
     pub is_new: bool,
     /// A log counts as stalled after this long without progress.
     pub stall_after: Duration,
-    /// Set while all writes are blocked because the leader's write buffer is full and its disk has
-    /// stalled. The value is how long the disk had to stall to count as blocking.
+    /// Set while the leader's disk has stalled and its write buffer is full, which blocks all
+    /// writes. The value is the threshold that the stall has reached.
     pub blocked: Option<Duration>,
 }
 
@@ -138,11 +139,12 @@ impl Voters<'_> {
         Ok(())
     }
 
-    /// Chooses the nearly full followers to which replication is paused. Enough voters for a
-    /// majority must stay unpaused. If not all can be paused, the order of preference is: a
-    /// follower whose missing entries would not fit anyway, one that is `already` paused, the one
-    /// with the least free space. `fits` returns whether a follower has space for all its missing
-    /// entries.
+    /// Chooses the nearly full followers to which replication is paused. `fits` returns whether a
+    /// follower has space for all its missing entries. Enough voters for a majority must stay
+    /// unpaused, so followers are chosen in this order:
+    /// 1. followers whose missing entries would not fit anyway;
+    /// 2. followers that are `already` paused;
+    /// 3. followers with the least free space.
     pub fn followers_to_pause(
         &self,
         already: &BTreeSet<u64>,
@@ -178,16 +180,16 @@ impl Voters<'_> {
     }
 
     /// The voter to hand leadership to, if this leader is unfit and another voter is healthier. To
-    /// prevent flapping, the successor must be two free-space levels above the leader, unless the
-    /// leader is stalled or drained. `matched` returns a voter's match index, and `last` is the
-    /// leader's last index.
+    /// prevent flapping, the successor must be two [`Level`]s of free space above the leader,
+    /// unless the leader is stalled or drained. `matched` returns a voter's match index, and `last`
+    /// is the leader's last index.
     pub fn successor(&self, matched: impl Fn(u64) -> Option<u64>, last: u64) -> Option<u64> {
         let own = self.reports.get(&self.leader)?;
         let stands_still = own.is_stalled(self.stall_after) || self.blocked.is_some();
         if !stands_still && !own.is_in_need(self.stall_after) {
             return None;
         }
-        // A leader that cannot write may hand over even to a drained node.
+        // A leader that is stalled or below its disk reserve may hand over even to a drained node.
         let is_last_choice = stands_still || own.level() == Level::Short;
         let is_better = |other: &Report| match stands_still || own.drained {
             _ if other.drained && (own.drained || !is_last_choice) => false,

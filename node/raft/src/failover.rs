@@ -1,15 +1,15 @@
-//! Fast failover: replaces a leader whose process has exited without waiting for its lease to
-//! expire.
+//! Fast failover: when the leader's process exits, elects a new leader without waiting for the old
+//! leader's lease to expire.
 //!
 //! Each follower holds a connection to the leader and reconnects when it breaks. A *refused*
 //! connection means that the host is up and the process is not, so the follower drops the leader's
-//! lease and starts an election. An unresponsive leader causes no refusal and is left to the
-//! election timeout.
+//! lease and starts an election. A leader that merely stops responding refuses no connections, so
+//! it is replaced only after the normal election timeout.
 //!
 //! This is safe: votes are still persisted, the longer log still wins, and a pre-vote still needs a
 //! majority of nodes that each check the leader themselves. Only the lease is dropped, and no read
 //! relies on it. A spurious refusal, for example from a firewall, costs one unnecessary election,
-//! because each leadership is challenged only once.
+//! because a follower reacts only once per leader and term.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::replica::Replica;
 use crate::transport::{BoxedIo, Transport};
 use crate::types::Vote;
 
-/// The timeout of a connection attempt. A host that exceeds it counts as unreachable, not as
-/// refused.
+/// The timeout of an attempt to connect to the leader. A timeout counts as an unreachable host, not
+/// as a refused connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The reconnect delay if the leader's host was unreachable, or if the last connection lasted no
 /// longer than this delay.
@@ -40,18 +40,21 @@ const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
 const UNREACHABLE_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// How often to look up the leader's address while the members are unknown.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the follower with the lowest id waits before it starts an election.
+/// After the leader has exited, how long the follower with the lowest id waits before it starts an
+/// election.
 const STAGGER_FIRST: Duration = Duration::from_millis(2);
-/// Each further candidate campaigns this much later, so that votes are not split.
+/// The delay between the elections that successive followers start, in id order. It avoids split
+/// votes.
 const STAGGER: Duration = Duration::from_millis(15);
 /// The time between two election attempts after the leader has exited.
 const ROUND_INTERVAL: Duration = Duration::from_millis(25);
-/// The extra campaign delay of a candidate that is unfit to lead.
+/// How much longer a full, stalled or drained node waits before it starts an election.
 const UNFIT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
 /// After this many election attempts, the normal election timers take over.
 const ROUNDS_MAX: u32 = 20;
 
-/// Watches each successive leader until the replica stops.
+/// Monitors the current leader's process, and starts an election when it exits. Runs until the
+/// replica stops.
 pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
     let mut leadership = replica.leadership();
     loop {
@@ -138,8 +141,8 @@ async fn wait_until_closed(mut connection: BoxedIo) {
     {}
 }
 
-/// Drops the lease of the dead leader in `led`, and campaigns until there is a new leader or the
-/// rounds run out.
+/// Drops the lease of the dead leader in `led`. Then starts elections until there is a new leader,
+/// at most [`ROUNDS_MAX`] times.
 async fn campaign(replica: &Replica, led: &Leadership) {
     let Some(rank) = replica.rank_among_followers(led.leader) else {
         return;

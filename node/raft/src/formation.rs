@@ -1,13 +1,13 @@
 //! Bootstraps a cluster from new nodes.
 //!
-//! Every node started with `--bootstrap` asks the others for their identities. Only if all are new
-//! does the first node in the list generate the cluster id and number the nodes in list order. It
-//! persists its own identity, then sends each other node an identity, and retries until all have
-//! persisted theirs. Only then does the log start. If this founding node crashes midway, it resumes
-//! from its own identity with the same numbering.
+//! Every node started with `--bootstrap` asks the others for their identities. The first node in
+//! the list becomes the founder, but only if all nodes are new. It generates the cluster id and
+//! numbers the nodes in list order. The founder persists its own identity, then sends each other
+//! node an identity, and retries until all have persisted theirs. Only then does the log start. If
+//! the founder crashes midway, it reads its stored identity and resumes with the same numbering.
 //!
-//! A node that finds an existing cluster joins it (`joining.rs`), even if its name is already a
-//! member: in that case it has lost its data, and must not reuse its old id.
+//! A new node that finds an existing cluster joins it as a new member (`joining.rs`). It does so
+//! even if a member has its name: the node has then lost its data, and must not reuse its old id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub enum Founding {
     Found,
     /// There is a cluster already: this node may join it as a new member.
     Late,
-    /// The founder assigned this node its identity.
+    /// The node that founds the cluster assigned this node its identity.
     Adopted {
         /// The cluster.
         cluster_id: [u8; 16],
@@ -296,8 +296,8 @@ impl Formation {
     }
 }
 
-/// Decides what a new node should do from the responses, which are in list order. `None` means poll
-/// again.
+/// Decides what a new node should do, from the hello responses of the `--bootstrap` nodes in list
+/// order. `first` is whether this node is first in that list. `None` means poll again.
 ///
 /// One response proves that a cluster exists. Proving that none exists takes all of them.
 fn decide_from_responses(
@@ -318,7 +318,8 @@ fn decide_from_responses(
     for (place, answer) in (1..).zip(answers) {
         match answer {
             Some((_, hello)) if hello.cluster_id.is_empty() => {}
-            // A founder numbers the nodes by list position. Any other id came from a running
+            // The responding node already has an id. If that is its list position and its log is
+            // empty, a founder assigned the id and was then lost. Any other id came from a running
             // cluster.
             Some((at, hello)) if hello.node_id == place && has_empty_log(hello) => {
                 let at = at.clone();

@@ -25,7 +25,8 @@ struct GateState {
 }
 
 impl Gate {
-    /// Creates a gate for a build that supports `versions`. The active version starts as the first.
+    /// Creates a gate for a build that supports `versions`. The active version is initially
+    /// [`FIRST`].
     pub fn new(versions: Versions) -> Self {
         Self(Arc::new(GateState {
             versions,
@@ -62,8 +63,8 @@ impl Gate {
         });
     }
 
-    /// Checks that this build reads a version announced by a member or a snapshot, and stops the
-    /// replica if not.
+    /// Checks that this build can read a format version that a member or a snapshot announced. If
+    /// it cannot, this stops the replica.
     pub(crate) fn check(&self, version: u32, what: impl fmt::Display) -> Result<(), String> {
         if self.versions().read(version) {
             return Ok(());

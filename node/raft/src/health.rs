@@ -1,10 +1,10 @@
 //! Transfers leadership when the leader's disk is full or stalled, or its node is drained.
 //!
-//! Every node monitors its own disk (`disk_health.rs`) and reports on it in heartbeat responses. An
-//! affected leader hands over to a healthier node, and an affected follower delays its candidacy so
-//! that others can win first. A stalled disk does not affect the other nodes while pending writes
-//! fit in the buffer. Once the buffer is full, all writes wait for that disk, so the leader hands
-//! over much sooner.
+//! Every node monitors its own disk (`disk_health.rs`) and reports on it in heartbeat responses. A
+//! full, stalled or drained leader hands over to a healthier node. Such a follower delays its
+//! candidacy, so that others can win first. A leader's stalled disk does not hold up the other
+//! nodes while its pending writes fit in the log's write buffer. Once the buffer is full, all
+//! writes wait for that disk, so the leader hands over much sooner.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl HealthMonitor {
     async fn check(&mut self, replica: &Replica, leadership: &Leadership) {
         let own = replica.health().report();
         let settings = replica.settings();
-        self.log_health_change(replica, &own);
+        self.update_health_flags(replica, &own);
         // A drained node, or one with a full or stalled disk, does not stand for election while
         // there is, or may soon be, another leader.
         let others_first = replica
@@ -139,8 +139,9 @@ impl HealthMonitor {
         replica.hand_over_to(to, HAND_OVER_TIMEOUT).await;
     }
 
-    /// Updates the health flags and logs each change of the disk's health once.
-    fn log_health_change(&mut self, replica: &Replica, own: &Report) {
+    /// Updates `in_need` and `unwell` from this node's disk report, and logs each change of the
+    /// disk's health once.
+    fn update_health_flags(&mut self, replica: &Replica, own: &Report) {
         let stall_after = replica.settings().log_stall_after;
         self.in_need = own.is_in_need(stall_after);
         let unwell = own.is_unwell(stall_after);
@@ -164,8 +165,8 @@ impl HealthMonitor {
     }
 }
 
-/// Recomputes the nearly full followers to which replication is paused, and resets the replication
-/// streams of those that are newly paused.
+/// Decides again which nearly full followers to pause replication to. Ends the replication streams
+/// of the newly paused followers.
 fn update_paused_followers(replica: &Replica, voters: &Voters<'_>) {
     let before = replica.reports().paused_followers();
     let fits = |report: &Report| {

@@ -41,7 +41,7 @@ pub struct Joiner {
     pub versions: Versions,
     /// Opens connections.
     pub transport: Arc<dyn Transport>,
-    /// The data shard to join, with the id of its Raft group; `None` to join the cluster.
+    /// The number and Raft group id of the data shard to join; `None` to join the cluster itself.
     pub shard: Option<(u32, Bytes)>,
 }
 
@@ -67,8 +67,8 @@ pub struct Refused {
 }
 
 impl Joiner {
-    /// Sends join requests to `seeds`, following leader hints, until this node is a member. Retries
-    /// forever, because waiting for a quorum is not an error.
+    /// Sends join requests to the peer addresses in `seeds`, following redirects to the leader,
+    /// until this node is a member. Retries forever, because waiting for a quorum is not an error.
     ///
     /// # Errors
     /// [`Refused`].

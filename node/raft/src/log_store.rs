@@ -1,7 +1,8 @@
 //! Adapts [`Log`] to openraft's log storage interface.
 //!
-//! openraft awaits these calls in its single core task, so only `save_vote` and `truncate_after`
-//! wait for the disk, as they must.
+//! openraft awaits these calls in its single core task, which is blocked meanwhile. Only
+//! `save_vote` and `truncate_after` therefore wait for the disk; Raft's safety requires those two
+//! waits.
 
 use std::fmt::Debug;
 use std::io;
@@ -67,7 +68,8 @@ impl LogStore {
         self.decode_records(self.log.read(from, to, bytes_max))
     }
 
-    /// The last entry before `to` that has the same leader as the entry at `from`.
+    /// The id of the last entry in `from..to` that was written by the same leader as the entry at
+    /// `from`.
     fn last_of_leader(&self, from: u64, mut to: u64) -> io::Result<LogId> {
         let missing = |index| io::Error::other(format!("the log has no entry {index}"));
         let id = |index| {

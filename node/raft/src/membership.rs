@@ -1,9 +1,9 @@
 //! A shard's membership and step-by-step membership changes, without openraft's generics.
 //!
-//! Each change names the membership that it is based on, and is rejected if that is no longer
-//! current, so one change never undoes another. Voters change by joint consensus (Ongaro's thesis,
-//! 4.3): a change commits when majorities of both the old and the new voters have it. If the leader
-//! fails midway, the next leader completes the joint configuration.
+//! Each change names the membership that it is based on. The change is rejected if that membership
+//! is no longer current, so one change never undoes another. Voters change by joint consensus
+//! (Ongaro's thesis, 4.3): a change commits when majorities of both the old and the new voters have
+//! it. If the leader fails midway, the next leader completes the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -117,13 +117,17 @@ pub enum NotChanged {
     /// any more.
     #[error("another membership change is in progress: {0}")]
     Busy(String),
-    /// The change timed out or leadership was lost. The membership will show the outcome.
+    /// The change timed out or leadership was lost. Read the membership later to learn whether the
+    /// change took effect.
     #[error("the outcome of the membership change is not known yet")]
     Unknown,
 }
 
 /// Combines the removal of the learners in `gone` with `change`, into one membership change.
-fn with_removed(gone: BTreeSet<u64>, change: ChangeMembers<u64, Node>) -> ChangeMembers<u64, Node> {
+fn with_learners_removed(
+    gone: BTreeSet<u64>,
+    change: ChangeMembers<u64, Node>,
+) -> ChangeMembers<u64, Node> {
     match gone.is_empty() {
         true => change,
         false => ChangeMembers::Batch(vec![ChangeMembers::RemoveNodes(gone), change]),
@@ -164,12 +168,14 @@ impl Replica {
         }
     }
 
-    /// Takes the announced address changes, which the caller must verify.
+    /// Takes the new addresses that members have announced. The caller must verify that each member
+    /// responds there.
     pub fn take_claims(&self) -> BTreeMap<u64, Place> {
         self.addresses().take_claims()
     }
 
-    /// Records that the member responds at `place`, which new connections then use.
+    /// Records that member `id` responds at the addresses in `place`. New connections then use
+    /// them.
     pub fn found(&self, id: u64, place: Place) {
         if let Some(written) = self.recorded_peer(id) {
             self.addresses()
@@ -199,7 +205,8 @@ impl Replica {
         based_on: &Membership,
     ) -> Result<u64, NotChanged> {
         let new = ChangeMembers::AddNodes(BTreeMap::from([(new.id, new.peer.into())]));
-        self.propose_change(with_removed(gone, new), based_on).await
+        self.propose_change(with_learners_removed(gone, new), based_on)
+            .await
     }
 
     /// Updates the members' records. Their identities must not change.
@@ -246,7 +253,7 @@ impl Replica {
         based_on: &Membership,
     ) -> Result<(), NotChanged> {
         let voters = ChangeMembers::ReplaceAllVoters(ids);
-        self.propose_change(with_removed(gone, voters), based_on)
+        self.propose_change(with_learners_removed(gone, voters), based_on)
             .await
             .map(drop)
     }

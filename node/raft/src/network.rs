@@ -102,7 +102,7 @@ pub struct Network {
     pub under_way: Arc<InflightSnapshots>,
     /// The followers' disk reports.
     pub reports: Arc<Reports>,
-    /// Resets the replication streams that keep the log from being purged.
+    /// Ends a follower's replication streams when they keep the log from being purged.
     pub resets: Arc<Resets>,
     /// How long a disk report stays valid, and how long a log may make no progress before it counts
     /// as stalled.
@@ -119,9 +119,9 @@ pub struct Network {
 }
 
 impl Network {
-    /// Adds to a heartbeat the request for the follower's state digest. If the follower has
-    /// diverged, also adds the correct digest. The follower stops when it receives that digest.
-    fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
+    /// Makes the heartbeat `request` ask for the follower's state digest. If the follower is known
+    /// to have diverged, also adds the correct digest, which makes the follower stop.
+    fn add_digest_request(&self, target: u64, request: &mut wire::AppendRequest) {
         request.checkpoint = self
             .comparison
             .checkpoint_to_request(digest_check::current_checkpoint(&self.state))
@@ -129,9 +129,9 @@ impl Network {
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
-    /// A peer's record in the effective membership, or `before` if the peer is not in it. The
-    /// effective membership is used even if it is not committed, because openraft counts votes by
-    /// it.
+    /// A peer's record in the effective membership. If the peer is not in it, returns `before`, the
+    /// record known earlier. The effective membership is used even if it is not committed, because
+    /// openraft uses that membership to count votes.
     fn recorded_peer(&self, id: u64, before: &Peer) -> Peer {
         let Some(members) = self.members.get() else {
             return before.clone();
@@ -145,7 +145,8 @@ impl Network {
             .clone()
     }
 
-    /// A peer's current address.
+    /// A peer's current address. `before` is its record as known earlier, and is used if the peer
+    /// is not in the membership.
     fn addr_of(&self, id: u64, before: &Peer) -> String {
         let mut peer = self.recorded_peer(id, before);
         self.addresses.update_addresses(id, &mut peer);
@@ -243,7 +244,7 @@ impl Network {
     /// Whether a request fits the peer's message size limit. If it does not, this replica stops, so
     /// that the others elect a leader that lacks the oversized entry. Otherwise the request would
     /// be retried forever and block all later commits, while heartbeats prevented an election.
-    fn can_send(&self, request: &AppendEntriesRequest<Types>, peer: &str) -> bool {
+    fn check_size_or_stop(&self, request: &AppendEntriesRequest<Types>, peer: &str) -> bool {
         let limit = self.peer_message_bytes_max;
         let bytes = message_bytes(request);
         if bytes <= limit {
@@ -445,8 +446,9 @@ impl Connection {
         });
         let ends = shared.clone();
         let name = self.peer.name.clone();
-        let input =
-            input.take_while(move |request| futures::future::ready(ends.can_send(request, &name)));
+        let input = input.take_while(move |request| {
+            futures::future::ready(ends.check_size_or_stop(request, &name))
+        });
         let (requests, guard) =
             abortable(input.map(move |request| append_to_wire(request, route.take())));
         let answers = append_call::append(self.channel.clone(), requests)
@@ -479,7 +481,7 @@ impl RaftNetworkV2<Types> for Connection {
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let mut request = append_to_wire(request, self.route());
-        self.shared.ask_for_digest(self.target, &mut request);
+        self.shared.add_digest_request(self.target, &mut request);
         let mut client = self.client.clone();
         let call = async move { client.heartbeat(request).await };
         let answer = self
@@ -521,8 +523,8 @@ impl RaftNetworkV2<Types> for Connection {
         if self.purpose == Purpose::Heartbeat {
             return openraft::network::stream_append_sequential(self, input, option);
         }
-        // The stream lives as long as the follower does; HTTP/2 keep-alive ends it if the follower
-        // stops responding.
+        // Use no timeout, because a replication stream stays open indefinitely. HTTP/2 keep-alive
+        // ends it if the follower stops responding.
         Box::pin(async move { Ok(self.open_stream(input).await? as BoxStream<'s, StreamItem>) })
     }
 

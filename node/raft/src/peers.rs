@@ -24,8 +24,9 @@ use crate::types::{LogId, Peer, log_id_from_wire, versions_from_wire, versions_t
 pub(crate) const READ_ENTRIES_MAX: u64 = 300;
 /// The allowance in a peer message for entry headers and future fields.
 const MESSAGE_HEAD_BYTES_MAX: usize = 1024 * 1024;
-/// The largest message between peers, in bytes. It is the byte limit of a log read, plus one
-/// maximum-size entry because a read may overshoot its limit, plus headers.
+/// The largest message between peers, in bytes. It has room for the headers, for one read from the
+/// log, and for one more entry of maximum size, because a read may exceed its byte limit by one
+/// entry.
 pub const PEER_MESSAGE_BYTES_MAX: usize =
     READ_BYTES_MAX as usize + ENTRY_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX;
 
@@ -34,8 +35,8 @@ const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HE
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 /// The timeout of a hello handshake, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long, and how often, to retry a member that is still opening its log. Retries are quick,
-/// because a restarted member is not ready until it receives entries.
+/// How long, and how often, to repeat the hello handshake with a member that is still opening its
+/// log. The interval is short, because a restarted member is not ready until it receives entries.
 const START_TIMEOUT: Duration = Duration::from_millis(200);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -67,7 +68,7 @@ pub struct Me {
     pub versions: Versions,
     /// Its addresses.
     pub place: Place,
-    /// The shard in which the node has this identity.
+    /// The shard that this identity is for. A node has a separate identity in each shard.
     pub shard: u32,
 }
 

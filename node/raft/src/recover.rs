@@ -1,9 +1,12 @@
 //! Disaster recovery: makes a surviving member, or a node restored from a backup, the only member.
 //!
-//! The node keeps its whole log, committed or not, and appends two entries: a membership with only
-//! itself, and the start of a data-loss epoch. It first votes for itself in a new term, so no other
-//! node has entries with the same log ids. A former member that returns with its data is informed
-//! that it was removed, and no new member gets an id that a former member may have.
+//! The node keeps its whole log, committed or not, and appends two entries. The first sets a
+//! membership with only this node. The second starts a new data-loss epoch, which records that
+//! acknowledged data may have been lost. Before appending, the node votes for itself in a new term,
+//! so that no other node has entries with the same log ids.
+//!
+//! A former member that returns with its data is told that it was removed. New members never get an
+//! id that a former member may have.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +49,7 @@ pub struct Survivor {
 /// The disk failed.
 pub async fn go_on_alone(log: &Log, state: &State, survivor: Survivor) -> Result<(), Error> {
     let id = survivor.id;
-    let batch = begin_epoch_batch(state, &survivor)?;
+    let batch = build_recovery_batch(state, &survivor)?;
     let last = log.last().or_else(|| log.purged());
     let former = log
         .vote()
@@ -104,7 +107,7 @@ pub fn membership_of(id: u64, peer: Peer, since: LogId) -> Result<Bytes, Error> 
     )))
 }
 
-fn begin_epoch_batch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
+fn build_recovery_batch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     let rows = state.read();
     let members = members_from_bytes(&rows.applied().membership).map_err(stopped_error)?;
     let above = members

@@ -147,9 +147,9 @@ impl Replica {
             .map_err(|e| Error::Stopped(e.to_string()))
     }
 
-    /// Proposes an entry that holds `commands` commands, waiting while the log's write buffer is
-    /// full. Calls keep their order. `done` is called exactly once, from inside openraft, and must
-    /// not block.
+    /// Proposes `entry`, which holds the given number of `commands`. Waits while the log's write
+    /// buffer is full. Entries are appended in the order of the calls. `done` is called exactly
+    /// once, from inside openraft, and must not block.
     pub async fn propose(
         &self,
         entry: Bytes,
@@ -256,8 +256,8 @@ impl Replica {
         self.0.leadership.clone()
     }
 
-    /// Waits for a fatal condition, after which the process must not keep running without this
-    /// replica.
+    /// Waits until the replica hits a fatal condition, and returns it. The process must not keep
+    /// running without this replica.
     pub async fn ended(&self) -> Fatal {
         self.0.gate.end().reached().await
     }
@@ -343,8 +343,8 @@ impl Replica {
         &self.0.resets
     }
 
-    /// The best successor to this leader: among the responsive voters, a healthy one with the
-    /// longest log.
+    /// The best voter to take over from this leader. Only voters that responded recently count.
+    /// Healthy ones are preferred, and among those the one with the longest log.
     pub fn successor(&self) -> Option<u64> {
         let me = self.0.me.node_id;
         // Full, stalled and drained nodes rank last.

@@ -122,7 +122,7 @@ pub fn report_to_wire(report: &Report, clock_ms: u64) -> wire::Report {
     }
 }
 
-/// How far `theirs` is ahead of `own`, in milliseconds.
+/// How far the wall-clock time `theirs` is ahead of `own`, in milliseconds.
 pub fn clock_offset_ms(theirs: u64, own: u64) -> i64 {
     let apart = i64::try_from(theirs.abs_diff(own)).unwrap_or(i64::MAX);
     if theirs < own { -apart } else { apart }

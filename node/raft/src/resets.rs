@@ -14,7 +14,7 @@ use tokio::sync::watch;
 pub struct Resets(Mutex<BTreeMap<u64, watch::Sender<()>>>);
 
 impl Resets {
-    /// Ends the streams to a follower that are open now. Returns whether there was one.
+    /// Ends the follower's open replication streams. Returns whether it had any.
     pub fn reset(&self, follower: u64) -> bool {
         self.0
             .lock()

@@ -17,11 +17,12 @@ const LOW_SPACE_BYTES_MAX: u64 = 4 << 20;
 /// While a snapshot is in flight, the log may grow to this multiple of its limit.
 const INFLIGHT_FACTOR: u64 = 4;
 
-/// The minimum interval between snapshots forced for paused followers.
+/// The minimum interval between the snapshots that are forced on nearly full followers; see
+/// [`PausedFollowers`].
 const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Flushes the state, so that a restart replays little, and purges the log whenever it holds more
-/// than its bound. Runs until the replica stops.
+/// Periodically flushes the state, so that a restart has few entries to replay. Also purges the log
+/// whenever it exceeds its size limit. Runs until the replica stops.
 pub async fn run(replica: Replica) {
     let settings = replica.settings().clone();
     let mut interval = tokio::time::interval(settings.retention_interval);
@@ -71,9 +72,10 @@ struct PausedFollowers {
 }
 
 impl PausedFollowers {
-    /// Forces a snapshot by purging the entries that the paused followers need next, if the
-    /// interval has passed and the state does not need those entries. As a side effect, an offline
-    /// follower that lags further will need a snapshot too.
+    /// Makes openraft send the paused followers a snapshot, by purging the entries that they need
+    /// next. Does nothing within [`FORCED_SNAPSHOT_INTERVAL`] of the last time, or if the state
+    /// still needs those entries. As a side effect, an offline follower that lags further will need
+    /// a snapshot too.
     async fn force_snapshot_if_due(&mut self, replica: &Replica) -> Result<(), Error> {
         let Some(began) = self.term_start_index(replica) else {
             return Ok(());
@@ -116,7 +118,7 @@ impl PausedFollowers {
                 .await
                 .map_err(|e| Error::Stopped(e.to_string()))?;
         }
-        if lacks < state.needed_from() && purge(replica, lacks).await? >= lacks {
+        if lacks < state.needed_from() && request_purge(replica, lacks).await? >= lacks {
             self.at = Some(Instant::now());
         }
         Ok(())
@@ -134,9 +136,9 @@ impl PausedFollowers {
     }
 }
 
-/// Whether the log holds message bodies that can be moved into the state. The bodies must fit on
-/// this node and on each paused follower. Unless they are moved, one old message would keep the log
-/// from being purged, and no snapshot could be forced.
+/// Whether the log holds message bodies, and there is space to move them into the state. The bodies
+/// must fit on this node and on each paused follower. Moving them is necessary to force a snapshot:
+/// even one old body keeps the log from being purged.
 fn can_move_bodies(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
@@ -162,8 +164,8 @@ fn log_size_limit(is_short: bool, bytes_max: u64) -> u64 {
 
 /// Purges the log if it exceeds `bytes_max`, and returns the index up to which a purge was
 /// requested. Entries that hold the bodies of queued messages are normally kept, so that a backlog
-/// is not written twice. They are purged too if most of the log is garbage, or if the log uses half
-/// its quota.
+/// is not written twice. If most of the log is no longer needed, or the log uses half its quota,
+/// the bodies are copied into the state so that their entries can be purged too.
 async fn purge_if_over_limit(replica: &Replica, bytes_max: u64) -> Result<Option<u64>, Error> {
     let log = replica.log();
     let state = replica.state();
@@ -197,13 +199,13 @@ async fn purge_if_over_limit(replica: &Replica, bytes_max: u64) -> Result<Option
     if upto < log.first() {
         return Ok(None);
     }
-    purge(replica, upto).await.map(Some)
+    request_purge(replica, upto).await.map(Some)
 }
 
-/// Resets the replication streams of lagging followers that hold up a purge. openraft does not
-/// purge entries that a stream may still have to send. `asked` is the index up to which a purge was
-/// requested. Streams are reset once more than `bytes_max` bytes await that purge, and their
-/// followers then catch up from a snapshot.
+/// Ends the replication streams of lagging followers that hold up a purge, because openraft does
+/// not purge entries that a stream may still have to send. Those followers then catch up from a
+/// snapshot. `asked` is the index up to which a purge was requested. Nothing happens until more
+/// than `bytes_max` bytes await that purge.
 fn reset_lagging_followers(
     replica: &Replica,
     asked: Option<u64>,
@@ -232,8 +234,9 @@ fn reset_lagging_followers(
     Ok(())
 }
 
-/// The highest index that may be purged while snapshots are in flight. A receiver will need the
-/// entries that follow its snapshot. There is no limit once the log is too large, so that a slow
+/// The highest index that may be purged while snapshots are being sent. `under_way` is the last
+/// index in the oldest of them; its receiver will need the entries after it. Once the log's size,
+/// `bytes`, exceeds [`INFLIGHT_FACTOR`] times `bytes_max`, any index may be purged, so that a slow
 /// transfer cannot grow the log without bound.
 fn purge_limit_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
     under_way
@@ -244,7 +247,7 @@ fn purge_limit_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64)
 /// Asks openraft to take a snapshot, which flushes the state, and to purge the log up to `upto`.
 /// Returns the index up to which openraft can purge now: no further than its last finished
 /// snapshot.
-async fn purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
+async fn request_purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
     let snapshot = replica
         .raft()
         .metrics()
@@ -255,7 +258,8 @@ async fn purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
     if snapshot < upto {
         replica.raft().trigger().snapshot().await?;
     }
-    // Purges only up to the last finished snapshot; the next round continues from there.
+    // openraft purges only up to its last finished snapshot. The next periodic check purges the
+    // rest.
     replica.raft().trigger().purge_log(upto).await?;
     Ok(upto.min(snapshot))
 }

@@ -54,7 +54,7 @@ pub struct LocalNode {
     pub versions: Versions,
 }
 
-/// A new node's join request. Dropping `answer` makes the node retry.
+/// A new node's join request. If `answer` is dropped without a reply, the new node retries.
 #[derive(Debug)]
 pub struct Join {
     /// The joining node.
@@ -88,8 +88,9 @@ pub enum NotJoined {
     Later(String),
 }
 
-/// Whether the calling node, a former member, has been removed. Ids are never reused.
-fn has_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
+/// Whether the node that sent the hello request `asking` was removed from the cluster. Node ids are
+/// never reused, so it is enough to look for its id in a membership from after it joined.
+fn is_caller_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
     let (index, members) = replica.applied_membership();
     index >= asking.joined_at && !members.is_empty() && !members.contains(&asking.node_id)
 }
@@ -130,7 +131,7 @@ impl Peer for PeerApi {
             .filter(|it| it.me().cluster_id == request.cluster_id[..])
         {
             stop_if_incompatible(replica, &request);
-            removed = has_removed(replica, &request);
+            removed = is_caller_removed(replica, &request);
             let place = Place {
                 peer_addr: request.peer_addr,
                 client_addr: request.client_addr,
@@ -370,7 +371,7 @@ impl Peer for PeerApi {
             .route
             .ok_or_else(|| missing_field_error("route"))?;
         let replicas = match route.shard {
-            0 => self.check_node(route).map(|()| self.replicas())?,
+            0 => self.check_node_route(route).map(|()| self.replicas())?,
             _ => vec![self.replica(Some(route))?],
         };
         let replicas = replicas
@@ -387,7 +388,7 @@ impl Peer for PeerApi {
         request: Request<wire::PeerDrainRequest>,
     ) -> Result<Response<wire::PeerDrainResponse>, Status> {
         let wire::PeerDrainRequest { route, drained } = request.into_inner();
-        self.check_node(route.ok_or_else(|| missing_field_error("route"))?)?;
+        self.check_node_route(route.ok_or_else(|| missing_field_error("route"))?)?;
         self.drain_all(drained).await;
         Ok(Response::new(wire::PeerDrainResponse {}))
     }

@@ -8,7 +8,7 @@ use openraft::{Config, SnapshotPolicy};
 use crate::error::Error;
 use crate::peers::{PEER_MESSAGE_BYTES_MAX, READ_ENTRIES_MAX};
 
-/// The write rate of a slow but working volume.
+/// The assumed write rate of a volume that is slow but still working.
 const SLOW_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// A replica's timeouts and size limits.
@@ -63,14 +63,15 @@ impl Settings {
         Duration::from_millis(2 * self.election_ms_max)
     }
 
-    /// How long a leader may lack a majority before it sends its clients away. The other members
-    /// have had several chances to elect a successor by then.
+    /// How long a leader may be unable to reach a majority before it ends its clients' streams. By
+    /// then, the other members have had several chances to elect a new leader.
     pub(crate) fn cut_off_after(&self) -> Duration {
         Duration::from_millis(6 * self.election_ms_max)
     }
 
-    /// How long a log with a full write buffer may make no progress before it counts as blocked. A
-    /// large write gets the extra time that a slow volume needs for it.
+    /// How long a log with a full write buffer may make no progress before it counts as blocked.
+    /// The time grows with `writing_bytes`, the size of the write in progress, by as much as a slow
+    /// volume needs for that write.
     pub(crate) fn log_blocked_after(&self, writing_bytes: u64) -> Duration {
         self.log_stall_after / 10
             + Duration::from_millis(writing_bytes * 1000 / SLOW_BYTES_PER_SECOND)

@@ -34,8 +34,8 @@ const LATE: Duration = Duration::from_millis(100);
 /// How many recent chunks a transfer can resume from: four times what fits in an HTTP/2 stream's
 /// flow-control window.
 const RESUME_POINTS_MAX: usize = 256;
-/// How long a transfer stays resumable after its last chunk. This exceeds the 4 s that it takes to
-/// detect a lost connection.
+/// How long a transfer stays resumable after its last chunk was sent. Detecting a lost connection
+/// takes 4 s, so this must be longer.
 const LINGER: Duration = Duration::from_secs(5);
 /// How often to retry an unreachable receiver.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -70,7 +70,7 @@ fn failure_error(e: impl std::fmt::Display) -> NotSent {
     NotSent::Failed(e.to_string())
 }
 
-/// Sends the state as it stands on disk. Returns the vote of the receiver.
+/// Flushes the state and sends it as a snapshot. Returns the receiver's vote.
 pub async fn send(
     state: &State,
     client: &mut PeerClient<Channel>,
@@ -194,8 +194,8 @@ impl Sending {
             .ok_or_else(|| failure_error("the response has no vote"))
     }
 
-    /// Feeds the chunks into `parts`. Send errors are ignored, because the response reports the
-    /// failure.
+    /// Sends the header, the remaining chunks and the end marker to the request stream `parts`.
+    /// Errors from that stream are ignored, because the call's response reports the failure.
     async fn send_chunks(
         &mut self,
         parts: mpsc::Sender<wire::SnapshotRequest>,

@@ -1,8 +1,9 @@
 //! Implements openraft's state machine interface over [`State`] and the pure state machine.
 //!
 //! Creating a snapshot costs only a flush, because its rows are read from the state when they are
-//! sent. A follower may therefore install a newer state than openraft requested. It is still a
-//! committed prefix of the log, and the transfer's header identifies it.
+//! sent. A follower may therefore install a newer state than openraft requested. That is safe: the
+//! newer state also results from committed entries only, and the transfer's header names its last
+//! entry.
 
 use std::io;
 use std::sync::Arc;
@@ -39,7 +40,8 @@ pub struct Applied {
     pub index: u64,
     /// Side effects for the leader to perform.
     pub effects: Vec<quorate_machine::effect::Effect>,
-    /// The ids of the queues that the entry may have changed, including their subscriptions.
+    /// The ids of the queues that the entry may have changed. A change to a subscription counts as
+    /// a change to its queue.
     pub queues: Vec<u64>,
     /// When time-driven work, such as expiry, is next due, in milliseconds of replicated time.
     pub next_deadline_ms: Option<u64>,

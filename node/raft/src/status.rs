@@ -1,5 +1,5 @@
-//! Peer calls that fetch the status of a node's replicas, drain it of leadership or start its
-//! recovery.
+//! Calls to another node: fetch the status of its replicas, drain it of leadership, or make it
+//! recover from a lost majority.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,8 +95,8 @@ impl From<wire::PeerReplica> for ReplicaStatus {
     }
 }
 
-/// Fetches the status of another member's replica. A member of shard 0, or a data node, lists all
-/// its replicas.
+/// Fetches the status of another node's replica of the shard `me.shard`. For shard 0, the response
+/// lists the node's replicas of all shards.
 ///
 /// # Errors
 /// A message if the call fails or times out.
@@ -146,7 +146,8 @@ pub async fn ask_to_drain(
     Ok(())
 }
 
-/// Asks another member to recover as the only member. It responds before doing so.
+/// Asks another member to restart as the cluster's only member, after a majority was lost. The
+/// member responds before it restarts.
 ///
 /// # Errors
 /// A message if the call fails or times out.

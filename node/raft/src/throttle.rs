@@ -5,7 +5,8 @@ use std::time::Duration;
 use quorate_terms::limits::RATE_MIN;
 use tokio::time::Instant;
 
-/// How far the throttle may fall behind its schedule and still catch up, as after a late timer.
+/// How much lost time a task may make up by running faster than the rate, for example after a timer
+/// fired late.
 const SLACK: Duration = Duration::from_millis(50);
 
 /// Limits a task to a number of bytes per second.

@@ -15,8 +15,8 @@ use quorate_machine::reply::Outcome;
 use quorate_proto::peer::v1 as wire;
 use quorate_storage::log::{self, Kind, Record};
 
-/// The commands of one entry, encoded once on the leader: log, network and machine share these
-/// bytes.
+/// The commands of one entry. The leader encodes them once, and the log, the network and the state
+/// machine share those bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Commands(pub Bytes);
 
@@ -112,7 +112,7 @@ impl<T: Send + 'static> Responder<Types, T> for Done<T> {
 }
 
 /// Identifies a leader by term and node id. Two nodes may lead in the same term, one after the
-/// other, which saves an election round on a tie.
+/// other, so a tie between candidates needs no further election round.
 pub type LeaderId = leader_id_adv::LeaderId<u64, u64>;
 /// A log id in openraft's terms.
 pub type LogId = openraft::LogId<LeaderId>;
@@ -280,7 +280,7 @@ fn membership_from_bytes(bytes: Bytes) -> Result<MembershipRecord, Unreadable> {
     }
 }
 
-/// Something that this version cannot read.
+/// Data that this build cannot read. Holds a description of the data.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error("it is {0}")]
 pub struct Unreadable(pub &'static str);

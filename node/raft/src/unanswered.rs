@@ -39,7 +39,8 @@ pub(crate) fn byte_budget(bytes_max: u64) -> (Requests, Answers) {
 }
 
 impl Requests {
-    /// Waits for budget for a request of this size. Returns false if the response side was dropped.
+    /// Waits until a request of this size fits in the budget, and reserves its bytes. Returns false
+    /// if the stream's [`Answers`] was dropped.
     pub(crate) async fn reserve(&self, bytes: usize) -> bool {
         if planted(Bug::ReadyIgnored) {
             return true;

@@ -72,7 +72,8 @@ pub(crate) fn to_response(outcome: Result<SoFar, String>) -> wire::UpkeepRespons
 /// Starts or polls a maintenance job on another member.
 ///
 /// # Errors
-/// The reason for the failure, worded so that the caller can prefix the member's name.
+/// Why the job or the call failed, as a sentence without its subject. The caller puts the member's
+/// name in front.
 pub async fn ask_for_upkeep(
     transport: &Arc<dyn Transport>,
     me: &Me,

@@ -1,10 +1,10 @@
 //! Aborts a request stream when its response stream is dropped.
 //!
-//! openraft generates the requests of all streams to a follower from one locked state, and a stream
-//! that waits for new entries holds the lock. tonic keeps a request stream alive as long as the
-//! follower accepts it, even if nothing reads the responses. Without the abort, such a stream could
-//! hold the lock until the next entry and block its successor from resending lost entries. With the
-//! in-flight limit reached, that next entry would never come.
+//! All of openraft's request streams to a follower share one lock, and a stream holds that lock
+//! while it waits for new entries. tonic keeps a request stream alive as long as the follower
+//! accepts it, even if nothing reads the responses. Without the abort, an abandoned stream could
+//! hold the lock until the next entry, and keep the stream that replaces it from resending lost
+//! entries. If the limit on entries in flight is reached, that next entry never comes.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Caches the leader's last hello handshake with a follower.
 //!
-//! A new leader probes for the end of each follower's log with consecutive single-request streams,
-//! a dozen if the logs differ. One handshake covers them all while they use the same connection,
-//! since that implies the same process.
+//! A new leader searches for the end of each follower's log with probes. Each probe opens a new
+//! stream, and logs that differ take about a dozen probes. One handshake is enough for all streams
+//! on the same connection, because they reach the same process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long new replication streams may skip the hello handshake after a successful one. The time
-/// is short because the handshake also refreshes the follower's versions and addresses.
+/// is short, because the handshake is also how the leader learns the follower's current format
+/// versions and addresses.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 
 /// The last handshake with one follower.

@@ -21,8 +21,8 @@ pub(super) const NOTICE_WAIT_MAX: Duration = Duration::from_millis(2);
 /// Drops commit notifications that a later request supersedes. The first request is never held
 /// back, because it probes for the end of the follower's log.
 ///
-/// openraft treats a response as covering all requests up to its entry, so a dropped notification
-/// needs no response.
+/// A dropped notification needs no response, because openraft takes the response to a later request
+/// as answering all earlier ones.
 pub(super) fn coalesce_commit_notices<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin>(
     requests: S,
 ) -> impl Stream<Item = S::Item> + Unpin {

@@ -14,7 +14,7 @@ use crate::types::{LogId, Types};
 
 /// How long to wait after a follower rejects a snapshot, since each attempt flushes the state.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(1);
-/// The stall timeout of a snapshot transfer while local disk space is low.
+/// While local disk space is low, a snapshot transfer is aborted after this long without progress.
 const LOW_SPACE_STALL: Duration = Duration::from_secs(5);
 
 impl Connection {
@@ -29,7 +29,8 @@ impl Connection {
         let shared = self.shared.clone();
         let transfer = shared.under_way.begin(last.map_or(0, |last| last.index));
         let route = shared.me.route(self.target);
-        // The transfer pins part of the log, so give up sooner when disk space is low.
+        // The transfer keeps part of the log from being purged, so give up sooner when disk space
+        // is low.
         let log = shared.log.clone();
         let state = shared.state.clone();
         let stall = shared.snapshot_stall;

@@ -27,8 +27,8 @@ pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
         .sum()
 }
 
-/// Passes `answers` through until a reset is requested, then yields an error. The error makes
-/// openraft discard the entries that are in flight to this follower.
+/// Passes `answers` through until the future `asked` resolves to request a reset, then yields an
+/// error. The error makes openraft discard the entries that are in flight to this follower.
 pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     mut answers: S,
     asked: impl Future<Output = ()> + Send,
@@ -45,9 +45,9 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     })
 }
 
-/// Ends `input` once this node has voted in a term later than `term`. openraft stops its
-/// replication task only slightly later. Until then, the task could continue from an entry that the
-/// new leader has replaced, and trip openraft's debug assertions.
+/// Ends `input` once `voted_in`, the term of this node's latest vote, exceeds `term`. openraft
+/// stops its replication task only slightly later. Until then, the task could continue from an
+/// entry that the new leader has replaced, and trip openraft's debug assertions.
 pub(super) fn until_deposed<S: Stream + Unpin>(
     mut input: S,
     term: u64,

@@ -10,11 +10,12 @@ use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
-/// How long a progress request waits for the compaction or scrub to finish. It must be shorter than
-/// a client's hedging delay, or the client would also send the request to another node.
+/// How long a progress request waits for the compaction or scrub to finish. A client that waits too
+/// long for a response also sends its request to another node, so this must be shorter than that
+/// hedging delay.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// A scrub that has not been polled for this long may be replaced by another job. At a low rate, a
-/// scrub would otherwise block other jobs for days.
+/// Another job may replace a scrub if no caller has asked for the scrub's progress for this long.
+/// An abandoned scrub with a low rate limit would otherwise block other jobs for days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 fn running_job(last: &Last) -> Option<Upkeep> {
@@ -29,7 +30,8 @@ impl Replica {
     /// for it to finish, then returns its progress.
     ///
     /// # Errors
-    /// The reason for the failure, worded so that the caller can prefix this node's name.
+    /// Why the job failed, as a sentence without its subject. The caller puts this node's name in
+    /// front.
     pub async fn upkeep(&self, asked: Upkeep) -> Result<SoFar, String> {
         self.0.upkeep.send_if_modified(|last| {
             let mut asked_at = self.0.upkeep_asked_at.lock();

@@ -43,7 +43,7 @@ impl Replica {
             gate,
             wall_ms,
         } = parts;
-        check_version(&state, &gate)?;
+        check_and_record_version(&state, &gate)?;
         let machine = StateMachine::new(state.clone(), applied, gate.clone());
         let checkpoints = machine.checkpoints();
         let under_way = Arc::new(InflightSnapshots::default());
@@ -129,7 +129,7 @@ impl Replica {
 }
 
 /// Checks that this build reads the state's active version, and records it in the gate.
-fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
+fn check_and_record_version(state: &State, gate: &Gate) -> Result<(), Error> {
     let active = quorate_machine::read::active_version(&state.read());
     let active = active.map_err(|e| Error::Stopped(e.to_string()))?;
     if !gate.versions().read(active) {

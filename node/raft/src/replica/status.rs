@@ -179,7 +179,8 @@ impl Replica {
     /// it receives one.
     pub(crate) fn send_heartbeat_now(&self) {
         if self.0.leadership.borrow().mine {
-            // If Raft's queue is full, the member waits for the next regular heartbeat.
+            // Do not wait if Raft's queue is full: the restarted member then gets the next regular
+            // heartbeat.
             let _ = futures::FutureExt::now_or_never(self.0.raft.trigger().heartbeat());
         }
     }
@@ -249,7 +250,8 @@ impl Replica {
         Some(peer.peer_addr)
     }
 
-    /// This node's rank by id among the voters other than the leader; `None` if it is not a voter.
+    /// This node's position among the voters, sorted by id and without `leader`; `None` if this
+    /// node is not a voter.
     pub(crate) fn rank_among_followers(&self, leader: Option<u64>) -> Option<u32> {
         let membership = self
             .0
@@ -267,7 +269,8 @@ impl Replica {
         u32::try_from(rank).ok()
     }
 
-    /// The incarnation of node `id`; `None` if it is not a member.
+    /// The incarnation of node `id`, which is the unique id of its data directory; `None` if the
+    /// node is not a member.
     pub(crate) fn incarnation_of(&self, id: u64) -> Option<[u8; 16]> {
         let membership = self
             .0

@@ -2,7 +2,8 @@
 //!
 //! No client waits for a follower to apply. Applying entries one by one would wake the apply task
 //! each time with cold CPU caches, so the commit index is passed to Raft only every few entries.
-//! When traffic pauses, the leader's commit notification (`network/notices.rs`) ends the batch.
+//! When traffic pauses, the leader sends the commit index in a request without entries
+//! (`network/notices.rs`), which is passed on at once.
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;

@@ -1,10 +1,10 @@
 //! Pauses replication on a nearly full follower until its leader can learn of the shortage.
 //!
-//! The leader stops sending when the disk report arrives with the next heartbeat. Until then a fast
-//! stream could use up the remaining space, and a new leader has no report at all. A completely
-//! full follower cannot receive the snapshot that it needs to catch up, so a follower pauses before
-//! it gets that full. If the stream is still open after the leader has had the report, the leader
-//! needs this follower.
+//! A completely full follower cannot receive the snapshot that it needs to catch up, so replication
+//! must stop before that. The leader stops sending once a heartbeat response reports the shortage.
+//! Until then, a fast stream could use up the remaining space, and a new leader has no report at
+//! all. The follower therefore pauses the stream itself for a few heartbeats. If the leader keeps
+//! sending after that, it needs this follower for its quorum.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The node's identity and replica in each shard, and the check that a request is meant for them.
+//! Holds the node's identity and replica for each shard, and checks that requests are addressed to
+//! this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +79,8 @@ impl PeerApi {
         );
     }
 
-    /// Releases a shard's replica, so that it can be shut down.
+    /// Stops serving a shard and drops the handle to its replica, so that the replica can be shut
+    /// down.
     pub fn close_shard(&self, shard: u32) {
         let mut seats = self.0.seats.write();
         match seats.get_mut(&shard) {
@@ -134,8 +136,9 @@ impl PeerApi {
             .ok_or_else(no_replica_status)
     }
 
-    /// Checks a request that concerns the whole node.
-    pub(super) fn check_node(&self, route: wire::Route) -> Result<(), Status> {
+    /// Checks the route of a request that concerns the whole node rather than one shard. Fails if
+    /// the request is for another node.
+    pub(super) fn check_node_route(&self, route: wire::Route) -> Result<(), Status> {
         match self.seat(0)?.me.filter(|me| me.joined_at == DATA_NODE) {
             Some(me) => check_recipient(&me, &route),
             None => self.replica(Some(route)).map(drop),
@@ -184,8 +187,8 @@ impl PeerApi {
 }
 
 /// Whether `sender`, which is not a known member, may be a former member that a forced recovery
-/// excluded. An unknown sender could also be a member that was just added. But a new member has a
-/// higher id than all known members, and cannot have been added while this node is the only voter.
+/// excluded. The alternative is a member that was just added. That is ruled out if this node is the
+/// only voter, or if a known member has a higher id than `sender`.
 fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =

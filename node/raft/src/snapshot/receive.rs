@@ -148,13 +148,16 @@ fn to_status(e: ReceiveError) -> Status {
     }
 }
 
-/// Whether the durable log already has `last`, the last entry of an offered snapshot. A leader that
-/// has purged its log and does not know a follower's progress may send a needless snapshot.
-/// Installing that snapshot would move openraft back to `last` and trip its debug assertions.
+/// Whether the durable log already has `last`, the last entry of an offered snapshot. If the log's
+/// vote is not the sender's `vote`, this returns false and leaves the decision to openraft.
+///
+/// A leader that has purged its log and does not know a follower's progress may send a needless
+/// snapshot. Installing that snapshot would move openraft back to `last` and trip its debug
+/// assertions.
+///
 /// Reaching the index of `last` is not enough: a later leader may have written another entry there
 /// (Raft paper, figure 8). A purged index does count, because purged entries and snapshot entries
-/// are both committed. If the log's vote is not `vote`, this returns false and leaves the decision
-/// to openraft.
+/// are both committed.
 fn log_covers(log: &Log, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))
@@ -266,10 +269,10 @@ mod tests {
         assert!(is_covered(&log, &vote(4, 1), id(2, 3)));
     }
 
-    /// Raft, figure 8: S1 wrote X in term 2, to a minority. S5 led term 3 with other votes and
-    /// wrote Y there. S1 leads again, in term 4, commits X by appending an entry after it, and
-    /// sends S5 a snapshot that ends at X. S5 has Y, whose term is higher and whose index is the
-    /// same, and must not say that it has X.
+    /// Figure 8 of the Raft paper. Server S1 wrote entry X in term 2, but only to a minority. S5
+    /// was elected in term 3 and wrote entry Y at the same index. S1 leads again in term 4, commits
+    /// X by appending an entry after it, and sends S5 a snapshot that ends at X. Although Y has a
+    /// higher term than X, S5 must not claim to have X.
     #[tokio::test]
     async fn snapshot_is_still_needed_if_the_log_has_a_later_term_at_the_snapshot_index() {
         let x = id(2, 7);

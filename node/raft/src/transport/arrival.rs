@@ -1,5 +1,5 @@
-//! When a connection reached this host, which is long before it is accepted if the process was
-//! frozen.
+//! Determines when a connection reached this host. If the process was frozen, that can be long
+//! before the connection is accepted.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ impl Arrival {
     }
 }
 
-/// Before the first send, Linux reports the time since the handshake.
+/// The time since data was last sent on `stream`. If nothing was sent yet, Linux reports the time
+/// since the TCP handshake.
 #[cfg(target_os = "linux")]
 fn time_since_last_send(stream: &TcpStream) -> Option<Duration> {
     use nix::sys::socket::getsockopt;

@@ -225,8 +225,8 @@ async fn leader_low_on_disk_space_transfers_leadership_and_stays_follower() {
     );
 }
 
-/// The follower cannot catch up from the log: its disk would fill before it reaches the entries
-/// that free space.
+/// A nearly full follower cannot catch up from the log: its disk would fill before it reaches the
+/// entries that free space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     let every = Duration::from_secs(3);
@@ -265,7 +265,8 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     assert!(lead.leads());
 }
 
-/// The new leader sends this follower no entries, and so never learns where its log ends.
+/// The new leader sends the nearly full follower no entries, and so never learns where that
+/// follower's log ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
     let nodes = cluster(settings()).await;
