@@ -47,7 +47,8 @@ tables() {
             | [.[0].language, .[0].mode, ($ours, $theirs | cell),
                 (($ours | median) / ($theirs | median) * 10 | floor / 10)] | row),
         "", "| Client | MiB after 100,000 messages | after 1,000,000 |", "|---|--:|--:|",
-        (.[] | select(.mode == "memory") | [.language, .rss_mib_100k, .rss_mib_1m] | row)
+        (map(select(.mode == "memory")) | group_by(.language)[]
+            | [.[0].language, (map(.rss_mib_100k), map(.rss_mib_1m) | sort | median)] | row)
     ' "$scratch/results"
 }
 
@@ -67,7 +68,7 @@ for ((run = 1; run <= runs; run++)); do
         start "$broker" || exit 1
         measure "$broker" publish
         measure "$broker" pipeline
-        [[ $broker != quorate || $run != "$runs" ]] || measure quorate memory
+        [[ $broker != quorate ]] || measure quorate memory
         stop "$broker"
     done
 done
