@@ -78,7 +78,7 @@ impl Naive {
                 let consumers = sub.consumer_credits(&self.consumers);
                 let mut left = given.get(&(queue.id, sub.id)).copied().unwrap_or(u64::MAX);
                 if !sub.is_stopped() {
-                    sub.assign(
+                    sub.assign_ready_messages(
                         &sizes,
                         &consumers,
                         self.now_ms,
@@ -120,7 +120,7 @@ impl Sub {
             .collect()
     }
 
-    fn assign(
+    fn assign_ready_messages(
         &mut self,
         sizes: &Sizes,
         consumers: &[ConsumerCredit],

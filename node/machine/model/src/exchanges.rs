@@ -433,7 +433,7 @@ impl Naive {
     }
 
     /// Adapts messages to a queue's settings, and publishes them.
-    pub(crate) fn deliver(
+    pub(crate) fn adapt_and_publish(
         &mut self,
         namespace: &str,
         name: &str,
@@ -566,7 +566,7 @@ impl Naive {
             if is_plain(self, &queue)
                 && (at >= self.copies_per_entry_max() || !self.deferred.is_empty())
             {
-                match self.defer(namespace, &queue, &messages, singly) {
+                match self.defer_publish(namespace, &queue, &messages, singly) {
                     Ok(()) => done.fan_out = 1,
                     Err(_) if tolerates => done.rejected.extend(indexes),
                     Err(refusal) => return Err(refusal),
@@ -574,11 +574,11 @@ impl Naive {
                 continue;
             }
             let mut positions = Vec::new();
-            match (!singly).then(|| self.deliver(namespace, &queue, &messages)) {
+            match (!singly).then(|| self.adapt_and_publish(namespace, &queue, &messages)) {
                 Some(together) if together.is_ok() || !tolerates => positions = together?,
                 _ => {
                     for (index, message) in indexes.into_iter().zip(messages) {
-                        match self.deliver(namespace, &queue, &[message]) {
+                        match self.adapt_and_publish(namespace, &queue, &[message]) {
                             Err(_) if tolerates => done.rejected.push(index),
                             placed => positions.extend(placed?),
                         }

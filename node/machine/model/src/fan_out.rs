@@ -51,7 +51,7 @@ impl Naive {
     }
 
     /// Postpones a fan-out's publish to one target queue until later Raft entries.
-    pub(crate) fn defer(
+    pub(crate) fn defer_publish(
         &mut self,
         namespace: &str,
         name: &str,
@@ -211,7 +211,9 @@ impl Naive {
         } else {
             Source::Rule
         };
-        match self.with_source(source, |own| own.deliver(namespace, name, messages)) {
+        match self.with_source(source, |own| {
+            own.adapt_and_publish(namespace, name, messages)
+        }) {
             Ok(_) => CopyResult::Stored,
             Err(_) if !self.has_outboxes => CopyResult::Dropped("a queue rejected it"),
             Err(Refusal::Invalid { .. }) => CopyResult::Blocked(Blocked::Unsuitable),

@@ -3,7 +3,7 @@
 use quorate_machine::command::Filter;
 use quorate_machine::message::Message;
 
-fn tokens(text: &str) -> Vec<&str> {
+fn split_tokens(text: &str) -> Vec<&str> {
     if text.is_empty() {
         Vec::new()
     } else {
@@ -13,7 +13,7 @@ fn tokens(text: &str) -> Vec<&str> {
 
 /// Whether a subject pattern is well formed.
 pub(crate) fn is_pattern(pattern: &str) -> bool {
-    let tokens = tokens(pattern);
+    let tokens = split_tokens(pattern);
     let is_token = |at: usize| match tokens[at] {
         "" => false,
         "*" => true,
@@ -37,14 +37,17 @@ fn matches(pattern: &[&str], subject: &[&str]) -> bool {
 
 /// Whether a route's pattern matches a subject.
 pub(crate) fn matches_route(pattern: &str, subject: &str) -> bool {
-    matches(&tokens(pattern), &tokens(subject))
+    matches(&split_tokens(pattern), &split_tokens(subject))
 }
 
 /// Whether a message meets every condition.
 pub(crate) fn matches_filter(filter: Option<&Filter>, message: &Message) -> bool {
     let Some(filter) = filter else { return true };
-    let subject =
-        filter.subject.is_empty() || matches(&tokens(&filter.subject), &tokens(&message.subject));
+    let subject = filter.subject.is_empty()
+        || matches(
+            &split_tokens(&filter.subject),
+            &split_tokens(&message.subject),
+        );
     subject
         && filter
             .headers

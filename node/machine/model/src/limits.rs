@@ -124,7 +124,7 @@ impl Naive {
 
     /// Refills the rate limit's token buckets that are empty and due for a refill. If the real
     /// state machine reported a `step`, refills only the bucket that the step names.
-    pub(crate) fn refill(&mut self, step: Option<Step>) {
+    pub(crate) fn refill_token_buckets(&mut self, step: Option<Step>) {
         for sub in self
             .queues
             .values_mut()

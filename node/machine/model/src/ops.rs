@@ -84,7 +84,9 @@ impl Naive {
         self.check_byte_quota(op)?;
         self.transit.placing = Placing::of(op);
         self.transit.span = None;
-        let answer = self.redefine(op).unwrap_or_else(|| self.dispatch(op));
+        let answer = self
+            .change_partitioned_queue(op)
+            .unwrap_or_else(|| self.dispatch(op));
         self.collect_copies_to_forward();
         self.collect_finished();
         self.queues

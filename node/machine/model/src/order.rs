@@ -34,7 +34,7 @@ impl Disposition {
     }
 
     /// How the message left the delivery order; `None` if it was requeued.
-    pub(crate) fn left(self) -> Option<LeftHow> {
+    pub(crate) fn left_how(self) -> Option<LeftHow> {
         match self {
             Disposition::Requeued => None,
             Disposition::Blocked => Some(LeftHow::Blocked),

@@ -129,7 +129,7 @@ impl Naive {
             return Err(Refusal::Unvalidated(command.queue.clone()));
         }
         let mut placed = self
-            .place(&command.namespace, &command.queue, &new)?
+            .place_in_partitions(&command.namespace, &command.queue, &new)?
             .into_iter();
         let mut without_session = Producer::default();
         let row = self
@@ -229,7 +229,7 @@ impl Queue {
         if !fresh.is_empty() {
             // Apply retention by size and count only. The time 0 disables the age limit, which only
             // ticks enforce.
-            self.retain(0, effects);
+            self.apply_retention(0, effects);
         }
         Ok(positions)
     }
@@ -531,7 +531,7 @@ impl Queue {
             sub.statuses.remove(&message.content.id);
             sub.add_row(&message);
             if !is_behind {
-                sub.scan(&message, sub.before + sub.rows.len() as u64, true, now_ms);
+                sub.scan_message(&message, sub.before + sub.rows.len() as u64, true, now_ms);
             }
         }
         let position = self.next_position();

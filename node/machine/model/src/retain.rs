@@ -78,7 +78,7 @@ impl Queue {
 
     /// Marks the batches that exceed the retention limits. Without `until_done`, also drops their
     /// unfinished messages.
-    pub(crate) fn retain(&mut self, time_ms: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn apply_retention(&mut self, time_ms: u64, effects: &mut Vec<Effect>) {
         for at in 0..self.batches.len() {
             if self.exceeds_retention(&self.batches[at], time_ms) {
                 self.batches[at].is_past = true;
@@ -109,6 +109,6 @@ impl Queue {
         for batch in &mut self.batches {
             batch.is_past = false;
         }
-        self.retain(now_ms, effects);
+        self.apply_retention(now_ms, effects);
     }
 }

@@ -227,7 +227,8 @@ impl Sub {
             if disposition.revokes_later_leases() {
                 back.push(*position);
             }
-            if let (To::Retry | To::Release, Some(how)) = (range.outcome(), disposition.left()) {
+            if let (To::Retry | To::Release, Some(how)) = (range.outcome(), disposition.left_how())
+            {
                 left.push(Left {
                     first_position: *position,
                     count: 1,

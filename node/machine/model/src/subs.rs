@@ -72,7 +72,13 @@ impl Sub {
 
     /// Takes a message into the subscription by giving it its initial delivery state. All earlier
     /// messages must be scanned already.
-    pub(crate) fn scan(&mut self, message: &Message, position: u64, is_wanted: bool, now_ms: u64) {
+    pub(crate) fn scan_message(
+        &mut self,
+        message: &Message,
+        position: u64,
+        is_wanted: bool,
+        now_ms: u64,
+    ) {
         let expires_ms = message.expires_ms();
         let at = if !is_wanted || !filter::matches_filter(self.filter.as_ref(), &message.content) {
             At::Done
@@ -147,7 +153,7 @@ impl Queue {
         let positions: Vec<u64> = sub.open().filter(is_next).map(|row| row.position).collect();
         for position in positions {
             let is_there = self.is_stored(position) && !self.is_superseded(position);
-            sub.scan(self.message(position), position, is_there, now_ms);
+            sub.scan_message(self.message(position), position, is_there, now_ms);
         }
     }
 

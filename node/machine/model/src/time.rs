@@ -38,12 +38,12 @@ impl Naive {
         match self.told.is_some() {
             true => self.replay_tick(due),
             false => {
-                self.refill(None);
+                self.refill_token_buckets(None);
                 for one in due {
                     self.fire_timer(one);
                 }
                 for queue in self.queues.values_mut() {
-                    queue.retain(self.now_ms, &mut self.effects);
+                    queue.apply_retention(self.now_ms, &mut self.effects);
                 }
             }
         }
@@ -171,7 +171,7 @@ impl Naive {
         }) {
             steps += 1;
             if matches!(step.kind, Kind::Status | Kind::Refill) {
-                self.refill(Some(step));
+                self.refill_token_buckets(Some(step));
                 continue;
             }
             let given = Due {

@@ -98,7 +98,7 @@ impl Naive {
             }
         }
         for one in &command.cancel {
-            self.cancel(&command.namespace, one)?;
+            self.cancel_message(&command.namespace, one)?;
         }
         for (nth, one) in (0..).zip(&command.take_parked) {
             let sub = self
@@ -134,11 +134,11 @@ impl Naive {
             // long enough to exhaust the reserve, so skip the quota check for them.
             done.versions.push(match command.quota_use {
                 0 => self.write_key(&command.namespace, put, is_continued(&put.key))?,
-                _ => self.put(&command.namespace, put, false, false)?,
+                _ => self.put_key(&command.namespace, put, false, false)?,
             });
         }
         for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
-            self.join(&command.namespace, join, &command.joins, nth, &mut done)?;
+            self.apply_or_relay_join(&command.namespace, join, &command.joins, nth, &mut done)?;
         }
         for put in command
             .put
@@ -171,13 +171,13 @@ impl Naive {
         Ok(())
     }
 
-    pub(crate) fn cancel(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
+    pub(crate) fn cancel_message(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
         if self.has_joins
             && one.position == 0
             && one.id.starts_with("event/")
             && !namespace.contains('@')
         {
-            return self.cancel(&quorate_terms::partitions::bind(namespace, 0), one);
+            return self.cancel_message(&quorate_terms::partitions::bind(namespace, 0), one);
         }
         if self.cancel_waiter(namespace, one)? {
             return Ok(());
@@ -389,7 +389,7 @@ impl Naive {
         let queue = self.queue_in_any_partition(namespace, name)?;
         fields::require(!is_copy || queue.settings.rule() == 0, "queue")?;
         queue.check_messages(messages, attributes)?;
-        self.place(namespace, name, messages)
+        self.place_in_partitions(namespace, name, messages)
     }
 
     /// Publishes each message to every queue that has a route for its subject.
@@ -472,7 +472,7 @@ impl Naive {
         Ok(placed)
     }
 
-    pub(crate) fn put(
+    pub(crate) fn put_key(
         &mut self,
         namespace: &str,
         put: &Put,

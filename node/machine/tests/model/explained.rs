@@ -91,7 +91,7 @@ impl Drainer {
         let (namespaces, _) =
             read::namespaces(&cured.store, "", 0).map_err(|error| error.to_string())?;
         for NamespaceInfo { name, revision, .. } in namespaces {
-            cured.entry(Op::PutNamespace(PutNamespace {
+            cured.apply_op(Op::PutNamespace(PutNamespace {
                 name,
                 revision,
                 quotas: Some(Quotas::default()),
@@ -100,7 +100,7 @@ impl Drainer {
         Ok(cured)
     }
 
-    fn entry(&mut self, op: Op) -> Result<Applied, String> {
+    fn apply_op(&mut self, op: Op) -> Result<Applied, String> {
         let applied = apply_within(
             &mut self.store,
             &encode_entry(quorate_machine::FORMAT_VERSION, self.clock_ms, &[op]),
@@ -179,7 +179,7 @@ impl Drainer {
                     ));
                 }
                 self.clock_ms = self.clock_ms.max(self.next_deadline_ms.unwrap_or(0)) + 1;
-                self.entry(Op::Tick(Tick {}))?;
+                self.apply_op(Op::Tick(Tick {}))?;
             }
         }
         Err(format!(
@@ -194,7 +194,7 @@ impl Drainer {
         let name = of.2.to_owned();
         match obstacle {
             Some(Obstacle::Paused { .. }) => self
-                .entry(Op::Pause(Pause {
+                .apply_op(Op::Pause(Pause {
                     namespace,
                     queue,
                     name,
@@ -212,7 +212,7 @@ impl Drainer {
                     credit: 3,
                     ..Attach::default()
                 };
-                self.entry(Op::Attach(attach)).map(drop)
+                self.apply_op(Op::Attach(attach)).map(drop)
             }
             Some(Obstacle::Away { .. }) => self.for_each_consumer(of, |consumer| {
                 let id = consumer.consumer;
@@ -231,7 +231,7 @@ impl Drainer {
                 | Obstacle::Held { .. }
                 | Obstacle::Leased { .. },
             ) => {
-                self.settle(of)?;
+                self.ack_all_leases(of)?;
                 self.for_each_consumer(of, |consumer| {
                     let id = consumer.consumer;
                     let generation = consumer.generation;
@@ -255,7 +255,7 @@ impl Drainer {
                     selector: Selector::default(),
                     per_second: 0,
                 };
-                self.entry(Op::Unpark(unpark)).map(drop)
+                self.apply_op(Op::Unpark(unpark)).map(drop)
             }
             // These obstacles disappear as time passes.
             Some(
@@ -275,7 +275,7 @@ impl Drainer {
     }
 
     /// Acknowledges the leases of every consumer of the subscription.
-    fn settle(&mut self, of: SubPath<'_>) -> Result<(), String> {
+    fn ack_all_leases(&mut self, of: SubPath<'_>) -> Result<(), String> {
         let consumers =
             read::consumers_of(&self.store, of.0, of.1, of.2).map_err(|error| error.to_string())?;
         for consumer in consumers {
@@ -295,7 +295,7 @@ impl Drainer {
                 reasons: Vec::new(),
             };
             if !settle.ranges.is_empty() {
-                self.entry(Op::Settle(settle))?;
+                self.apply_op(Op::Settle(settle))?;
             }
         }
         Ok(())
@@ -311,6 +311,6 @@ impl Drainer {
         consumers
             .iter()
             .filter_map(act)
-            .try_for_each(|op| self.entry(op).map(drop))
+            .try_for_each(|op| self.apply_op(op).map(drop))
     }
 }

@@ -7,7 +7,7 @@ use quorate_machine::message::{Header, Message, attributes};
 
 use super::{Entry, Input, Machine, Op, Tally, Tick, Upgrade, run};
 
-fn compare(ops: &[Op], machine: Machine) {
+fn assert_matches_model(ops: &[Op], machine: Machine) {
     let entry = |op: &Op| Entry {
         advance_ms: 0,
         rebuild: false,
@@ -71,7 +71,7 @@ fn dead_letter_pending_during_an_upgrade_gets_the_headers_of_the_new_format_vers
         old_version: 1,
         entries_left: 3,
     };
-    compare(&ops, Machine::with(1, upgrade));
+    assert_matches_model(&ops, Machine::with(1, upgrade));
 }
 
 #[test]
@@ -108,5 +108,5 @@ fn refusal_does_not_count_the_unscanned_messages_of_its_own_transaction() {
         }
         .into(),
     ];
-    compare(&ops, Machine::with(1, Upgrade::NONE));
+    assert_matches_model(&ops, Machine::with(1, Upgrade::NONE));
 }

@@ -12,8 +12,8 @@ use crate::tally::add;
 /// that exist before the subscription does. The queue in the other namespace has no rules.
 pub fn default_rules(queue: usize, sub: usize) -> Forward {
     match (queue, sub) {
-        (1 | 2, 0) => rules(&QUEUES[..queue], queue + 1),
-        (0..=2, 1..) => rules(
+        (1 | 2, 0) => forward_rules_to(&QUEUES[..queue], queue + 1),
+        (0..=2, 1..) => forward_rules_to(
             &[QUEUES[(queue + 1) % 3], QUEUES[(queue + 2) % 3]],
             queue + sub,
         ),
@@ -22,7 +22,7 @@ pub fn default_rules(queue: usize, sub: usize) -> Forward {
 }
 
 /// Forward rules to `queues`, for three of the four reasons to give up on a message.
-fn rules(queues: &[&str], share: usize) -> Forward {
+fn forward_rules_to(queues: &[&str], share: usize) -> Forward {
     let to = |event: usize| match (share + event) % 4 {
         3 => String::new(),
         other => queues[other % queues.len()].into(),
@@ -49,7 +49,7 @@ pub fn updated(
     let good = match (share % 5, known) {
         (0 | 1, Some(sub)) => sub.forward.clone(),
         _ if queue > 4 || others.is_empty() => Forward::default(),
-        _ => rules(&others, share),
+        _ => forward_rules_to(&others, share),
     };
     defect.forward(good, QUEUES[queue])
 }

@@ -287,7 +287,7 @@ impl Machine {
 
     /// Applies an entry to a copy of the state. Returns the background work of its last command,
     /// the work that the command rolled back, and the resulting state.
-    fn steps(
+    fn dry_run(
         &self,
         clock_ms: u64,
         ops: &[Op],
@@ -357,7 +357,7 @@ impl Machine {
     }
 
     /// Applies a Raft entry to the state machine, and compares the result with the model's.
-    fn entry(
+    fn apply(
         &mut self,
         bytes: &Bytes,
         expected: &[Outcome],
@@ -468,7 +468,7 @@ fn run(
             let mut after = None;
             if let Some(machine) = machine.as_ref().filter(|machine| machine.needs_steps(&op)) {
                 let (steps, undone, store) =
-                    machine.steps(clock_ms, &ops).map_err(report_failure)?;
+                    machine.dry_run(clock_ms, &ops).map_err(report_failure)?;
                 naive.undone = undone;
                 told.extend(steps.iter().copied());
                 naive.told = Some(steps);
@@ -504,7 +504,7 @@ fn run(
         if let Some(machine) = &mut machine {
             same = same.and_then(|()| machine.check_precheck(&ops[0], &expected[0], tally));
             let bytes = encode_entry(version, clock_ms, &ops);
-            same = same.and_then(|()| machine.entry(&bytes, &expected, &mut naive, entry.rebuild));
+            same = same.and_then(|()| machine.apply(&bytes, &expected, &mut naive, entry.rebuild));
         }
         if let Err(problem) = same {
             return Err(report_failure(format!(

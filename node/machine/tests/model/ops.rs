@@ -405,7 +405,7 @@ impl Input {
             Input::DeleteSub { place } => subs::delete_sub(*place),
             Input::Pause { place, paused } => subs::pause(*place, *paused),
             Input::Seek { place, begin } => subs::seek(naive, *place, *begin),
-            Input::Open { .. } => self.open(naive),
+            Input::Open { .. } => self.resolve_open_producer(naive),
             Input::Close { producer, stale } => {
                 let (producer, epoch, ..) = publish::known_producer(naive, *producer);
                 Op::CloseProducer(CloseProducer {
@@ -504,7 +504,7 @@ impl Input {
         }
     }
 
-    fn open(&self, naive: &Naive) -> Op {
+    fn resolve_open_producer(&self, naive: &Naive) -> Op {
         let Input::Open {
             producer,
             ttl_ms,

@@ -121,7 +121,7 @@ impl Change {
                 }
                 Op::Transact(transact)
             }
-            (Self::Cancelled(share), op) => cancel(naive, *share).unwrap_or(op),
+            (Self::Cancelled(share), op) => cancel_unfinished_message(naive, *share).unwrap_or(op),
             (_, op) => op,
         }
     }
@@ -156,7 +156,7 @@ fn with_ids(publish: Publish, first: u8) -> Publish {
     }
 }
 
-fn cancel(naive: &Naive, share: u8) -> Option<Op> {
+fn cancel_unfinished_message(naive: &Naive, share: u8) -> Option<Op> {
     let all = naive.queues.iter().filter(|(name, _)| !name.contains('/'));
     let open = all.flat_map(|(name, queue)| {
         queue

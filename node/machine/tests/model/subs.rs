@@ -57,7 +57,7 @@ impl Begin {
     /// Turns this choice into a subscription's start position. The state machine may still store
     /// obsolete messages that the model does not know. While it may, this returns `Latest`, which
     /// does not depend on them.
-    fn start(self, queue: Option<&Queue>) -> Start {
+    fn resolve_start(self, queue: Option<&Queue>) -> Start {
         let of = |kind: StartKind, at| Start {
             kind: kind.into(),
             at,
@@ -88,7 +88,7 @@ impl Begin {
 }
 
 impl Revision {
-    fn of(self, current: Option<u64>) -> u64 {
+    fn resolve(self, current: Option<u64>) -> u64 {
         let current = current.unwrap_or(1);
         match self {
             Revision::Any => 0,
@@ -152,7 +152,7 @@ pub fn update_queue(
     revision: Revision,
 ) -> Op {
     let known = naive.queues.get(QUEUES[queue]);
-    let revision = revision.of(known.map(|row| row.revision));
+    let revision = revision.resolve(known.map(|row| row.revision));
     // Usually keep priorities enabled for the queue that started with them.
     let priorities = priorities || (queue == 0 && ttl_ms % 4 != 3);
     // Sometimes add a length or byte limit. Later updates usually remove it again.
@@ -233,7 +233,7 @@ pub fn create_sub(
         name: defect.name(SUBS[place.1]),
         settings: defect.settings(settings),
         filter: defect.filter(filter),
-        start: begin.start(queue),
+        start: begin.resolve_start(queue),
         forward: defect.forward(forward, QUEUES[place.0]),
     })
 }
@@ -271,7 +271,7 @@ pub fn update_sub(
         name: sub_name(place.1, shape_at.is_multiple_of(2)),
         settings,
         filter,
-        revision: revision.of(known.map(|sub| sub.revision)),
+        revision: revision.resolve(known.map(|sub| sub.revision)),
         forward: match defect {
             Defect::Defaults => known.map(|sub| sub.forward.clone()).unwrap_or_default(),
             _ => forward::updated(naive, place.0, shape_at, defect, known),
@@ -301,7 +301,7 @@ pub fn pause(place: Place, paused: bool) -> Op {
 }
 
 pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
-    let to = begin.start(naive.queues.get(QUEUES[place.0]));
+    let to = begin.resolve_start(naive.queues.get(QUEUES[place.0]));
     let queue = QUEUES[place.0].into();
     let name = sub_name(place.1, to.at.is_multiple_of(2));
     Op::Seek(Seek {

@@ -108,7 +108,7 @@ fn reused_id_position(queue: &Queue) -> Option<u64> {
 /// All subscriptions, by queue id and subscription id.
 type Subs = BTreeMap<(u64, u32), Sub>;
 
-fn subs(naive: &Naive) -> Subs {
+fn clone_subs(naive: &Naive) -> Subs {
     let all = naive.queues.values().flat_map(|queue| queue.subs.values());
     all.map(|sub| ((sub.queue, sub.id), sub.clone())).collect()
 }
@@ -135,7 +135,7 @@ impl Before {
             .map(|queue| (queue.id, QueueBefore::of(queue)))
             .collect();
         Self {
-            subs: subs(naive),
+            subs: clone_subs(naive),
             revisions,
             queues,
             effects: naive.effects.len(),
@@ -189,7 +189,7 @@ impl Before {
             }
         }
         self.count_retention(naive, op, answer, tally);
-        for (id, sub) in subs(naive) {
+        for (id, sub) in clone_subs(naive) {
             match self.subs.get(&id) {
                 Some(before) => self.count_sub(before, &sub, op, tally),
                 None => add(
@@ -301,7 +301,7 @@ impl Before {
             .map(|queue| (queue.id, queue.revision))
             .collect();
         let before = self.subs.values().map(|sub| sub.revision);
-        self.revisions != queues || before.ne(subs(naive).values().map(|sub| sub.revision))
+        self.revisions != queues || before.ne(clone_subs(naive).values().map(|sub| sub.revision))
     }
 
     fn count_sub(&self, before: &Sub, sub: &Sub, op: &Op, tally: &mut Tally) {

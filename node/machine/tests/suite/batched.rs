@@ -162,14 +162,14 @@ impl Both {
             "jobs",
             (0..20).map(|at| format!("k{}", at % 12)),
         ));
-        both.entry(&[
+        both.apply_ops(&[
             create("jobs", order),
             create("next", order),
             open_producer("s"),
             jobs.into(),
             attach("jobs", 1, 12),
         ]);
-        both.entry(&[Credit {
+        both.apply_ops(&[Credit {
             consumer: 1,
             generation: 1,
             credit: 0,
@@ -179,7 +179,7 @@ impl Both {
         both
     }
 
-    fn entry(&mut self, ops: &[Op]) -> Applied {
+    fn apply_ops(&mut self, ops: &[Op]) -> Applied {
         self.apply(&pack_entry(FORMAT_VERSION, ops))
     }
 
@@ -282,7 +282,7 @@ proptest! {
         // Apply the same commands one by one in version 2, which never batches them, and compare.
         let mut singly = batched.store.clone();
         for ops in entries {
-            for (op, reply) in ops.iter().zip(batched.entry(&ops).replies) {
+            for (op, reply) in ops.iter().zip(batched.apply_ops(&ops).replies) {
                 let alone = apply(&mut singly, &pack_entry(2, std::slice::from_ref(op))).expect("memory works");
                 prop_assert_eq!(view::reply(&reply), view::reply(&alone.replies[0]));
             }
@@ -320,7 +320,7 @@ fn bodies_of_batched_transactions_are_stored_without_copying_the_log_entry() {
 fn rejected_transaction_publishes_nothing_and_does_not_affect_the_rest_of_the_batch() {
     let mut both = Both::new(Order::None);
     let replies = both
-        .entry(&[
+        .apply_ops(&[
             ack_and_publish(1, leased_at(1)).into(),
             ack_and_publish(2, leased_at(1)).into(),
             ack_and_publish(3, leased_at(2)).into(),
@@ -377,7 +377,7 @@ fn retried_transactions_are_deduplicated_across_log_format_versions() {
                 .all(|seq| matches!(read::receipt(&both.store, 1, *seq), Ok(Some(_))))
         );
 
-        both.entry(&[Transact {
+        both.apply_ops(&[Transact {
             acked_seq: 99,
             ..ack_and_publish(100, leased_at(5))
         }
@@ -399,7 +399,7 @@ fn byte_quota_counts_earlier_publishes_in_the_same_log_entry() {
         bytes: used.bytes + 700,
         ..Quotas::default()
     });
-    both.entry(&[PutNamespace {
+    both.apply_ops(&[PutNamespace {
         name: "default".into(),
         revision: used.revision,
         quotas,

@@ -24,7 +24,7 @@ const ROUNDS: u64 = 300;
 pub struct Counting<'a>(pub &'a mut MemoryStore, pub Cell<u64>);
 
 impl Counting<'_> {
-    fn count(&self) -> &MemoryStore {
+    fn count_access(&self) -> &MemoryStore {
         self.1.update(|calls| calls + 1);
         self.0
     }
@@ -32,7 +32,7 @@ impl Counting<'_> {
 
 impl Read for Counting<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.count().get(key)
+        self.count_access().get(key)
     }
 
     fn get_for_check(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
@@ -40,22 +40,22 @@ impl Read for Counting<'_> {
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        self.count().first(from, to)
+        self.count_access().first(from, to)
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        self.count().last(from, to)
+        self.count_access().last(from, to)
     }
 }
 
 impl Store for Counting<'_> {
     fn put(&mut self, key: &[u8], value: Bytes) -> Result<(), StoreError> {
-        self.count();
+        self.count_access();
         self.0.put(key, value)
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), StoreError> {
-        self.count();
+        self.count_access();
         self.0.delete(key)
     }
 }
@@ -83,18 +83,18 @@ impl Load {
             leased: Vec::new(),
             rows: 0,
         };
-        load.entry(&[
+        load.apply_ops(&[
             create("jobs", order),
             create("next", Order::None),
             open_producer("worker"),
             open_producer("producer"),
         ]);
         (0..2 * CONSUMERS).for_each(|_| load.publish());
-        (0..CONSUMERS).for_each(|name| drop(load.entry(&[attach("jobs", name, BATCH as u32)])));
+        (0..CONSUMERS).for_each(|name| drop(load.apply_ops(&[attach("jobs", name, BATCH as u32)])));
         load
     }
 
-    fn entry(&mut self, ops: &[Op]) -> Vec<Reply> {
+    fn apply_ops(&mut self, ops: &[Op]) -> Vec<Reply> {
         let mut store = Counting(&mut self.world.store, Cell::new(0));
         let applied = apply(&mut store, &pack_entry(self.version, ops)).expect("memory works");
         let replies = applied
@@ -115,7 +115,7 @@ impl Load {
             "jobs",
             (acked_seq..self.published).map(self.key),
         ));
-        self.entry(&[Publish {
+        self.apply_ops(&[Publish {
             producer: 2,
             epoch: 1,
             first_seq: acked_seq + 1,
@@ -126,7 +126,7 @@ impl Load {
     }
 
     /// Returns the average number of rows accessed per message, including its first publish.
-    fn run(mut self, mut settle: impl FnMut(&mut Self, Vec<Delivery>)) -> f64 {
+    fn measure_rows_per_message(mut self, mut settle: impl FnMut(&mut Self, Vec<Delivery>)) -> f64 {
         self.rows = 0;
         for _ in 0..ROUNDS {
             self.publish();
@@ -143,7 +143,7 @@ impl Load {
 fn rows_per_transaction(version: u32) -> f64 {
     let mut seq = 0;
     let mut versions = vec![0; KEYS as usize];
-    Load::new(version, Order::None, |_| String::new()).run(|load, leased| {
+    Load::new(version, Order::None, |_| String::new()).measure_rows_per_message(|load, leased| {
         let acked_seq = seq;
         let slot = |seq: u64| (seq % KEYS) as usize;
         let steps = (acked_seq + 1..).zip(leased).map(|(seq, got)| {
@@ -161,7 +161,7 @@ fn rows_per_transaction(version: u32) -> f64 {
             }
             .into()
         });
-        for reply in load.entry(&steps.collect::<Vec<_>>()) {
+        for reply in load.apply_ops(&steps.collect::<Vec<_>>()) {
             let Reply::Transacted(done) = reply else {
                 panic!("{reply:?}")
             };
@@ -172,7 +172,7 @@ fn rows_per_transaction(version: u32) -> f64 {
 }
 
 fn rows_per_keyed_message(version: u32, key: fn(u64) -> String) -> f64 {
-    Load::new(version, Order::Key, key).run(acknowledge)
+    Load::new(version, Order::Key, key).measure_rows_per_message(acknowledge)
 }
 
 fn acknowledge(load: &mut Load, leased: Vec<Delivery>) {
@@ -190,7 +190,7 @@ fn acknowledge(load: &mut Load, leased: Vec<Delivery>) {
             }
             .into()
         });
-    for reply in load.entry(&settles.collect::<Vec<_>>()) {
+    for reply in load.apply_ops(&settles.collect::<Vec<_>>()) {
         assert_eq!(reply, Reply::Settled(Default::default()));
     }
 }

@@ -89,7 +89,7 @@ pub fn catch_up(world: &mut World) {
 pub struct Traced(pub bool);
 
 impl Traced {
-    fn queue(self) -> QueueSettings {
+    fn queue_settings(self) -> QueueSettings {
         QueueSettings {
             trace_bytes: if self.0 { 64 * 1024 } else { 0 },
             ..QueueSettings::default()
@@ -136,7 +136,7 @@ fn add_subs(world: &mut World, settings: Settings) {
 /// A key-ordered subscription with the maximum number of consumers. Each holds a few messages,
 /// except the first, which holds 20,000.
 fn with_consumers(traced: Traced) -> World {
-    let mut world = new_world(keyed(1), traced.queue());
+    let mut world = new_world(keyed(1), traced.queue_settings());
     for number in 0..10 {
         world
             .run(publish(messages(number * 4096, 4096, u64::MAX)))
@@ -161,7 +161,7 @@ fn with_subs(traced: Traced) -> World {
             auto_ack: false,
             ..settings
         },
-        traced.queue(),
+        traced.queue_settings(),
     );
     add_subs(&mut world, settings);
     world
@@ -239,7 +239,7 @@ fn settle_all(world: &mut World, consumer: u64) {
 /// One consumer that holds the maximum number of leases for each of several keys. Releasing a key's
 /// first message revokes the rest.
 fn with_max_leases_per_key(traced: Traced) -> World {
-    let mut world = new_world(keyed(PER_KEY_INFLIGHT_MAX), traced.queue());
+    let mut world = new_world(keyed(PER_KEY_INFLIGHT_MAX), traced.queue_settings());
     for number in 0..2 {
         world
             .run(publish(messages(number * 4096, 4096, 32)))
@@ -263,7 +263,7 @@ fn with_latest_per_key_queue(traced: Traced) -> World {
         keyed(1),
         QueueSettings {
             retain,
-            ..traced.queue()
+            ..traced.queue_settings()
         },
     );
     add_subs(&mut world, keyed(1));
@@ -277,7 +277,7 @@ fn with_latest_per_key_queue(traced: Traced) -> World {
 /// More queues than a transaction may reach, with routes for the same subjects. Each has a waiting
 /// consumer.
 fn with_routes(traced: Traced) -> World {
-    let mut world = new_world(keyed(1), traced.queue());
+    let mut world = new_world(keyed(1), traced.queue_settings());
     for number in 0..=TRANSACTION_REACH_MAX {
         let routes = vec![
             if number == 0 {
@@ -296,7 +296,7 @@ fn with_routes(traced: Traced) -> World {
         let create = CreateQueue {
             name: name.clone(),
             settings: keyed(1),
-            queue: traced.queue(),
+            queue: traced.queue_settings(),
             routes,
             ..CreateQueue::default()
         };
@@ -354,7 +354,7 @@ fn routed_and_put(subject: &str, messages: u64) -> Op {
 
 /// A producer with many receipts that cannot be merged, and a publish that acknowledges them all.
 fn with_receipts(traced: Traced) -> (World, Op) {
-    let mut world = new_world(Settings::default(), traced.queue());
+    let mut world = new_world(Settings::default(), traced.queue_settings());
     let other = CreateQueue {
         name: "other".into(),
         ..CreateQueue::default()

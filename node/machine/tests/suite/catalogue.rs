@@ -37,7 +37,7 @@ pub fn layout(shards: u32) -> Layout {
     }
 }
 
-fn place(name: &str, shard: u32) -> Op {
+fn place_namespace(name: &str, shard: u32) -> Op {
     PlaceNamespace {
         name: name.into(),
         quotas: Quotas::default(),
@@ -121,7 +121,7 @@ pub fn sample_ops() -> Vec<Op> {
     };
     vec![
         PutLayout { layout: layout(1) }.into(),
-        place("placed", 1),
+        place_namespace("placed", 1),
         put_namespace("placed", 1, None),
         ClosePlacement {
             name: "placed".into(),
@@ -157,7 +157,7 @@ fn sync_steps(from: &Both, to: &Both, shard: u32) -> Vec<SyncCatalogue> {
     )
 }
 
-fn sync(from: &Both, to: &mut Both, shard: u32) {
+fn sync_catalogue(from: &Both, to: &mut Both, shard: u32) {
     sync_steps(from, to, shard)
         .into_iter()
         .for_each(|step| to.run(Op::from(step)));
@@ -208,9 +208,9 @@ fn namespace_assigned_to_a_shard_exists_only_in_that_shard() {
     let mut first = metadata_shard();
     let mut one = Both::default();
     let mut two = Both::default();
-    first.run(place("shop", 1));
-    sync(&first, &mut one, 1);
-    sync(&first, &mut two, 2);
+    first.run(place_namespace("shop", 1));
+    sync_catalogue(&first, &mut one, 1);
+    sync_catalogue(&first, &mut two, 2);
     one.run(create_queue("shop"));
     for other in [&mut first, &mut two] {
         assert_eq!(
@@ -231,11 +231,11 @@ fn message_positions_continue_when_a_namespace_is_recreated_in_another_shard() {
     assert_eq!(new_queue_position(&mut first, "shop"), 1);
     first.run(put_namespace("shop", 1, None));
     for (id, shard) in [(1, &mut one), (2, &mut two)] {
-        first.run(place("shop", id));
-        sync(&first, shard, id);
+        first.run(place_namespace("shop", id));
+        sync_catalogue(&first, shard, id);
         assert_eq!(new_queue_position(shard, "shop"), 1 + u64::from(id));
         first.run(put_namespace("shop", 1, None));
-        sync(&first, shard, id);
+        sync_catalogue(&first, shard, id);
         finish_namespace_deletion(&mut first, shard, "shop");
     }
     first.run(put_namespace("shop", 0, Some(Quotas::default())));
@@ -248,9 +248,9 @@ fn new_namespace_skips_the_numbers_that_shard_0_has_lost() {
         numbers_from: 1000,
         ..layout(1)
     };
-    let first = Both::with([PutLayout { layout }.into(), place("shop", 1)]);
+    let first = Both::with([PutLayout { layout }.into(), place_namespace("shop", 1)]);
     let mut one = Both::default();
-    sync(&first, &mut one, 1);
+    sync_catalogue(&first, &mut one, 1);
     assert_eq!(new_queue_position(&mut one, "shop"), 1001);
     one.run(create_queue("shop"));
     let session = vec![1; 16].into();
@@ -295,13 +295,13 @@ fn only_records_of_refused_topics_are_deleted_with_their_namespace() {
 fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
     let mut first = metadata_shard();
     let mut one = Both::default();
-    first.run(place("shop", 1));
-    sync(&first, &mut one, 1);
+    first.run(place_namespace("shop", 1));
+    sync_catalogue(&first, &mut one, 1);
     first.run(put_namespace("shop", 1, None));
     one.run(create_queue("shop"));
-    sync(&first, &mut one, 1);
+    sync_catalogue(&first, &mut one, 1);
     finish_namespace_deletion(&mut first, &one, "shop");
-    sync(&first, &mut one, 1);
+    sync_catalogue(&first, &mut one, 1);
     one.run(publish_one("shop"));
     assert!(
         !read::placement(&first.store, "shop")
@@ -345,7 +345,7 @@ fn large_cluster_metadata_is_copied_to_a_shard_in_bounded_steps() {
     one.run(Op::from(all[0].clone()));
     assert!(!read::catalogue_progress(&one.store).unwrap().is_whole());
     first.set_user("user-0", false);
-    sync(&first, &mut one, 1);
+    sync_catalogue(&first, &mut one, 1);
 }
 
 #[test]
@@ -354,14 +354,14 @@ fn metadata_shard_adopts_newer_metadata_from_a_data_shard_after_data_loss() {
     let mut survivor = metadata_shard();
     let mut one = Both::default();
     lost.set_user("ada", true);
-    lost.run(place("shop", 1));
-    sync(&lost, &mut one, 1);
+    lost.run(place_namespace("shop", 1));
+    sync_catalogue(&lost, &mut one, 1);
     survivor.run(Op::from(BeginEpoch { numbers_from: 1000 }));
     assert_eq!(
-        survivor.try_run(place("bank", 1)),
+        survivor.try_run(place_namespace("bank", 1)),
         Err(Refusal::AccessChanged)
     );
-    sync(&one, &mut survivor, 0);
+    sync_catalogue(&one, &mut survivor, 0);
     survivor.run(Op::from(PutLayout {
         layout: read::layout(&survivor.store).unwrap(),
     }));
@@ -407,13 +407,13 @@ proptest! {
             match kind {
                 0 => first.set_user(name, true),
                 1 => drop(first.try_run(first.put_user(name, admin.filter(|_| nth == 0)))),
-                2 => drop(first.try_run(place(name, shard as u32 + 1))),
+                2 => drop(first.try_run(place_namespace(name, shard as u32 + 1))),
                 3 => drop(first.try_run(put_namespace(name, revision, None))),
                 4 => drop(first.try_run(put_namespace(name, revision, Some(Quotas { queues: 1, ..Quotas::default() })))),
                 5 => drop(shards[shard].try_run(create_queue(name))),
                 6 => drop(shards[shard].try_run(delete_queue(name))),
                 _ => {
-                    sync(&first, &mut shards[shard], shard as u32 + 1);
+                    sync_catalogue(&first, &mut shards[shard], shard as u32 + 1);
                     if placement.is_some_and(|it| it.is_closing) {
                         finish_namespace_deletion(&mut first, &shards[shard], name);
                     }

@@ -83,20 +83,20 @@ fn proposed_entry(store: &MemoryStore, ops: impl IntoIterator<Item = Op>) -> Byt
     Batch::pack(FORMAT_VERSION, 1_000, commands.collect())
 }
 
-fn run(store: &mut MemoryStore, ops: impl IntoIterator<Item = Op>) -> Applied {
+fn apply_ops(store: &mut MemoryStore, ops: impl IntoIterator<Item = Op>) -> Applied {
     let applied = apply(store, &proposed_entry(store, ops)).expect("memory works");
     check::check(store).expect("the state is sound");
     applied
 }
 
-fn set_up(ops: impl IntoIterator<Item = Op>) -> MemoryStore {
+fn store_after(ops: impl IntoIterator<Item = Op>) -> MemoryStore {
     let mut store = MemoryStore::new();
-    let replies = run(&mut store, ops).replies;
+    let replies = apply_ops(&mut store, ops).replies;
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     store
 }
 
-fn bodies(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
+fn body_rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
     let rows = store.rows().filter(|(key, _)| key[0] == Table::Body as u8);
     rows.map(|(key, value)| (key.to_vec(), value.clone()))
         .collect()
@@ -125,9 +125,9 @@ fn corrupt_checksum(bytes: &[u8]) -> Bytes {
 fn queue_stores_batches_with_its_configured_compression_codec() {
     use Compression::{Lz4, None, Unspecified, Zstd};
     let saved = [None, Unspecified, Lz4, Zstd].map(|setting| {
-        let mut store = set_up([create_with_codec("q", setting)]);
+        let mut store = store_after([create_with_codec("q", setting)]);
         let batch = order_batch("q", 0..100);
-        run(&mut store, [publish(batch.clone()).into()]);
+        apply_ops(&mut store, [publish(batch.clone()).into()]);
         assert_eq!(
             peek_all(&store, "q"),
             Vec::from_iter((0..100).map(order_message))
@@ -136,7 +136,7 @@ fn queue_stores_batches_with_its_configured_compression_codec() {
         assert_eq!(stat.bytes, batch.messages.len() as u64);
         assert_eq!(
             stat.bytes - stat.saved_bytes,
-            bodies(&store)[0].1.len() as u64
+            body_rows(&store)[0].1.len() as u64
         );
         stat.saved_bytes
     });
@@ -168,7 +168,7 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
         publish(order_batch("q", 0..9)).into(),
         transact(order_batch(EXCHANGES, 0..9)),
     ] {
-        let mut store = set_up(queues.clone());
+        let mut store = store_after(queues.clone());
         // Corrupt the compressed block, so that applying the entry fails if it decompresses
         // anything.
         let entry = corrupt_checksum(&proposed_entry(&store, [op]));
@@ -185,7 +185,7 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
                 .ready,
             9
         );
-        let (_, body) = &bodies(&store)[0];
+        let (_, body) = &body_rows(&store)[0];
         assert!(
             is_compressed(body) && entry.as_ptr_range().contains(&body.as_ptr()),
             "it stays in the log"
@@ -195,9 +195,9 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
 
 #[test]
 fn damaged_compressed_batch_is_reported_instead_of_delivered() {
-    let mut store = set_up([create_with_codec("q", Compression::Zstd)]);
-    run(&mut store, [publish(order_batch("q", 0..9)).into()]);
-    let leased = run(&mut store, [attach("q", 1, 9)])
+    let mut store = store_after([create_with_codec("q", Compression::Zstd)]);
+    apply_ops(&mut store, [publish(order_batch("q", 0..9)).into()]);
+    let leased = apply_ops(&mut store, [attach("q", 1, 9)])
         .effects
         .into_iter()
         .find_map(|effect| match effect {
@@ -211,7 +211,7 @@ fn damaged_compressed_batch_is_reported_instead_of_delivered() {
             .len(),
         9
     );
-    let (key, body) = bodies(&store).remove(0);
+    let (key, body) = body_rows(&store).remove(0);
     let without_magic = Bytes::from([&[10], &body[1..]].concat());
     for body in [
         corrupt_checksum(&body),
@@ -238,14 +238,14 @@ fn saved_bytes_leave_out_retained_batches_that_are_finished() {
         retain,
         ..QueueSettings::default()
     };
-    let mut store = set_up([CreateQueue {
+    let mut store = store_after([CreateQueue {
         name: "q".into(),
         queue,
         ..CreateQueue::default()
     }
     .into()]);
-    run(&mut store, [publish(order_batch("q", 0..90)).into()]);
-    run(
+    apply_ops(&mut store, [publish(order_batch("q", 0..90)).into()]);
+    apply_ops(
         &mut store,
         [Purge {
             name: "q".into(),
@@ -255,9 +255,9 @@ fn saved_bytes_leave_out_retained_batches_that_are_finished() {
     );
     // The second batch is too small to be compressed.
     for (numbers, unfinished) in [(90..91, 1), (91..99, 2)] {
-        run(&mut store, [publish(order_batch("q", numbers)).into()]);
+        apply_ops(&mut store, [publish(order_batch("q", numbers)).into()]);
         let stat = read::stat(&store, "", "q", "").expect("it exists");
-        let stored: Vec<usize> = bodies(&store)[1..]
+        let stored: Vec<usize> = body_rows(&store)[1..]
             .iter()
             .map(|(_, body)| body.len())
             .collect();
@@ -285,7 +285,7 @@ fn byte_limits_and_quotas_count_the_uncompressed_size() {
             bytes,
             ..Quotas::default()
         });
-        let mut store = set_up([
+        let mut store = store_after([
             CreateQueue {
                 name: "q".into(),
                 queue,
@@ -299,7 +299,7 @@ fn byte_limits_and_quotas_count_the_uncompressed_size() {
             }
             .into(),
         ]);
-        let reply = run(&mut store, [publish(order_batch("q", 0..9)).into()])
+        let reply = apply_ops(&mut store, [publish(order_batch("q", 0..9)).into()])
             .replies
             .remove(0);
         assert_eq!(reply.is_ok(), fits, "{reply:?}");
@@ -308,21 +308,25 @@ fn byte_limits_and_quotas_count_the_uncompressed_size() {
 
 #[test]
 fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
-    let mut store = set_up([
+    let mut store = store_after([
         create_with_codec("a", Compression::Lz4),
         bind("amq.topic", "a", "#"),
     ]);
-    run(&mut store, [transact(order_batch(EXCHANGES, 0..9))]);
-    run(
+    apply_ops(&mut store, [transact(order_batch(EXCHANGES, 0..9))]);
+    apply_ops(
         &mut store,
         [
             create_with_codec("b", Compression::None),
             bind("amq.topic", "b", "#"),
         ],
     );
-    run(&mut store, [transact(order_batch(EXCHANGES, 9..18))]);
+    apply_ops(&mut store, [transact(order_batch(EXCHANGES, 9..18))]);
     assert_eq!(
-        Vec::from_iter(bodies(&store).iter().map(|(_, body)| is_compressed(body))),
+        Vec::from_iter(
+            body_rows(&store)
+                .iter()
+                .map(|(_, body)| is_compressed(body))
+        ),
         [true, false, false]
     );
     assert_eq!(
@@ -333,12 +337,12 @@ fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
 
 #[test]
 fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
-    let mut store = set_up([create_with_codec("q", Compression::Zstd)]);
+    let mut store = store_after([create_with_codec("q", Compression::Zstd)]);
     let update = UpdateQueue {
         name: "q".into(),
         ..UpdateQueue::default()
     };
-    let replies = run(
+    let replies = apply_ops(
         &mut store,
         [
             create_with_codec("q", Compression::Unspecified),
@@ -363,7 +367,7 @@ fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
 
 #[test]
 fn format_version_5_entries_reject_compression() {
-    let mut store = set_up([create_with_codec("q", Compression::Lz4)]);
+    let mut store = store_after([create_with_codec("q", Compression::Lz4)]);
     let entry = proposed_entry(
         &store,
         [
@@ -387,7 +391,7 @@ fn format_version_5_entries_reject_compression() {
 /// produce different ones.
 #[test]
 fn golden_compressed_entry_still_yields_its_messages() {
-    let mut store = set_up([
+    let mut store = store_after([
         create_with_codec("lz4", Compression::Lz4),
         create_with_codec("zstd", Compression::Zstd),
     ]);

@@ -28,7 +28,12 @@ fn expected_publish_reply(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
     Ok(Reply::Published { positions })
 }
 
-fn send(world: &mut World, session: ProducerSession, first_seq: u64, bodies: &[&str]) -> Outcome {
+fn publish_in_session(
+    world: &mut World,
+    session: ProducerSession,
+    first_seq: u64,
+    bodies: &[&str],
+) -> Outcome {
     world.run(Op::Publish(publish("jobs", session, first_seq, bodies)))
 }
 
@@ -43,20 +48,20 @@ fn world() -> (World, ProducerSession) {
 fn duplicate_publish_returns_the_original_positions() {
     let (mut world, session) = world();
     assert_eq!(
-        send(&mut world, session, 1, &["a", "b"]),
+        publish_in_session(&mut world, session, 1, &["a", "b"]),
         expected_publish_reply(&[(1, 2)], 0)
     );
     world.publish(&["someone else's"]);
     assert_eq!(
-        send(&mut world, session, 3, &["c"]),
+        publish_in_session(&mut world, session, 3, &["c"]),
         expected_publish_reply(&[(4, 1)], 0)
     );
     assert_eq!(
-        send(&mut world, session, 1, &["a", "b"]),
+        publish_in_session(&mut world, session, 1, &["a", "b"]),
         expected_publish_reply(&[(1, 2)], 2)
     );
     assert_eq!(
-        send(&mut world, session, 2, &["b", "c", "d"]),
+        publish_in_session(&mut world, session, 2, &["b", "c", "d"]),
         expected_publish_reply(&[(2, 1), (4, 2)], 2)
     );
     assert_eq!(
@@ -70,16 +75,16 @@ fn duplicate_publish_returns_the_original_positions() {
 fn sequence_gap_is_rejected_and_can_be_filled_later() {
     let (mut world, session) = world();
     assert_eq!(
-        send(&mut world, session, 2, &["b"]),
+        publish_in_session(&mut world, session, 2, &["b"]),
         Err(Refusal::SequenceGap { given: 2, last: 0 })
     );
     assert_eq!(world.stat().length, 0);
     assert_eq!(
-        send(&mut world, session, 1, &["a"]),
+        publish_in_session(&mut world, session, 1, &["a"]),
         expected_publish_reply(&[(1, 1)], 0)
     );
     assert_eq!(
-        send(&mut world, session, 2, &["b"]),
+        publish_in_session(&mut world, session, 2, &["b"]),
         expected_publish_reply(&[(2, 1)], 0)
     );
 }
@@ -88,7 +93,7 @@ fn sequence_gap_is_rejected_and_can_be_filled_later() {
 fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
     let (mut world, session) = world();
     assert_eq!(
-        send(&mut world, session, 1, &["a", "b"]),
+        publish_in_session(&mut world, session, 1, &["a", "b"]),
         expected_publish_reply(&[(1, 2)], 0)
     );
     let acks = Publish {
@@ -100,9 +105,12 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
         expected_publish_reply(&[(3, 1)], 0)
     );
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 1 });
-    assert_eq!(send(&mut world, session, 1, &["a", "b"]), forgotten);
     assert_eq!(
-        send(&mut world, session, 2, &["b"]),
+        publish_in_session(&mut world, session, 1, &["a", "b"]),
+        forgotten
+    );
+    assert_eq!(
+        publish_in_session(&mut world, session, 2, &["b"]),
         expected_publish_reply(&[(2, 1)], 1)
     );
     let ahead = Publish {
@@ -123,7 +131,7 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
 fn reopening_a_session_fences_the_old_producer() {
     let (mut world, old) = world();
     assert_eq!(
-        send(&mut world, old, 1, &["a"]),
+        publish_in_session(&mut world, old, 1, &["a"]),
         expected_publish_reply(&[(1, 1)], 0)
     );
     let opened = world.open("billing");
@@ -132,14 +140,14 @@ fn reopening_a_session_fences_the_old_producer() {
         (old.0, 2, 1)
     );
     assert_eq!(
-        send(&mut world, old, 2, &["b"]),
+        publish_in_session(&mut world, old, 2, &["b"]),
         Err(Refusal::ProducerFenced {
             given: 1,
             current: 2
         })
     );
     assert_eq!(
-        send(&mut world, (old.0, 2), 1, &["a"]),
+        publish_in_session(&mut world, (old.0, 2), 1, &["a"]),
         expected_publish_reply(&[(1, 1)], 1)
     );
 }
@@ -158,7 +166,7 @@ fn only_the_latest_producer_can_resume_a_session() {
         }))
     };
     assert_eq!(
-        send(&mut world, (first.producer, 1), 1, &["a"]),
+        publish_in_session(&mut world, (first.producer, 1), 1, &["a"]),
         expected_publish_reply(&[(1, 1)], 0)
     );
     assert_eq!(world.open_as("billing", 0, first.producer), opened(2, 1));
@@ -201,7 +209,7 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
         .create("other", Order::None)
         .expect("the name is free");
     assert_eq!(
-        send(&mut world, session, 1, &["a"]),
+        publish_in_session(&mut world, session, 1, &["a"]),
         expected_publish_reply(&[(1, 1)], 0)
     );
     let astray = world.run(Op::Publish(publish("other", session, 1, &["a"])));
@@ -222,7 +230,7 @@ fn only_idle_producer_sessions_expire() {
     world.open("idle");
     world.advance(4000);
     assert_eq!(
-        send(&mut world, session, 1, &["a"]),
+        publish_in_session(&mut world, session, 1, &["a"]),
         expected_publish_reply(&[(1, 1)], 0)
     );
     world.advance(1000).tick();
@@ -232,12 +240,12 @@ fn only_idle_producer_sessions_expire() {
         "it was forgotten: this is a new one"
     );
     assert_eq!(
-        send(&mut world, session, 2, &["b"]),
+        publish_in_session(&mut world, session, 2, &["b"]),
         expected_publish_reply(&[(2, 1)], 0)
     );
     world.advance(5000).tick();
     assert_eq!(
-        send(&mut world, session, 3, &["c"]),
+        publish_in_session(&mut world, session, 3, &["c"]),
         Err(Refusal::UnknownProducer)
     );
 }
@@ -251,7 +259,7 @@ fn closing_a_session_deletes_its_state() {
         alone.store.len()
     };
     assert_eq!(
-        send(&mut world, (producer, epoch), 1, &["a"]),
+        publish_in_session(&mut world, (producer, epoch), 1, &["a"]),
         expected_publish_reply(&[(1, 1)], 0)
     );
     let close = |epoch| Op::CloseProducer(CloseProducer { producer, epoch });
@@ -277,10 +285,10 @@ fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
     let step = PUBLISH_MESSAGES_MAX as u64;
     let mut seq = 1;
     while seq <= PRODUCER_UNACKED_MAX {
-        send(&mut world, session, seq, &bodies).expect("there is room");
+        publish_in_session(&mut world, session, seq, &bodies).expect("there is room");
         seq += step;
     }
-    let full = send(&mut world, session, seq, &["one more"]);
+    let full = publish_in_session(&mut world, session, seq, &["one more"]);
     assert_matches!(
         full,
         Err(Refusal::LimitReached {

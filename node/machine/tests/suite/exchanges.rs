@@ -26,14 +26,14 @@ use crate::lockstep::lockstep;
 
 const WIDE: &str = "celery@host: é/1";
 
-fn queue(name: &str) -> CreateQueue {
+fn create_queue(name: &str) -> CreateQueue {
     CreateQueue {
         name: name.into(),
         ..CreateQueue::default()
     }
 }
 
-fn exchange(name: &str, exchange: Exchange) -> Op {
+fn declare_exchange(name: &str, exchange: Exchange) -> Op {
     Op::DeclareExchange(DeclareExchange {
         name: name.into(),
         exchange,
@@ -152,14 +152,14 @@ pub fn sample_ops() -> Vec<Op> {
         Op::DeclareQueue(DeclareQueue {
             create: CreateQueue {
                 queue: ring,
-                ..queue("ring")
+                ..create_queue("ring")
             },
             options,
             replace: false,
         }),
-        Op::CreateQueue(queue(WIDE)),
-        Op::CreateQueue(queue(&"n".repeat(240))),
-        exchange(
+        Op::CreateQueue(create_queue(WIDE)),
+        Op::CreateQueue(create_queue(&"n".repeat(240))),
+        declare_exchange(
             "inner",
             Exchange {
                 kind,
@@ -170,7 +170,7 @@ pub fn sample_ops() -> Vec<Op> {
                 delays: false,
             },
         ),
-        exchange("gone", Exchange::default()),
+        declare_exchange("gone", Exchange::default()),
         add_binding(Binding {
             to_exchange: true,
             ..binding("amq.topic", "inner", "in.#")
@@ -225,7 +225,7 @@ fn expired_message_does_not_loop_between_queues_that_dead_letter_to_each_other()
             ttl_ms: 1,
             ..QueueSettings::default()
         },
-        ..queue(name)
+        ..create_queue(name)
     };
     let dead_letter = Some(DeadLetter {
         exchange: String::new(),
@@ -264,7 +264,7 @@ fn arrivals_after_expiries(deaths: usize) -> usize {
             exchange: String::new(),
             routing_key: Some((nth + 1).to_string()),
         };
-        let mut create = queue(&nth.to_string());
+        let mut create = create_queue(&nth.to_string());
         create.queue.ttl_ms = u64::from(nth < deaths);
         let options = QueueOptions {
             dead_letter: Some(next),
@@ -329,7 +329,7 @@ fn operations_on_an_exchange_with_many_bindings_touch_a_bounded_number_of_rows()
         unchecked: true,
         ..World::new()
     };
-    let topic = exchange(
+    let topic = declare_exchange(
         "x",
         Exchange {
             kind: ExchangeKind::Topic.into(),
@@ -338,8 +338,8 @@ fn operations_on_an_exchange_with_many_bindings_touch_a_bounded_number_of_rows()
     );
     world.entry(vec![
         topic,
-        Op::CreateQueue(queue("a")),
-        Op::CreateQueue(queue("b")),
+        Op::CreateQueue(create_queue("a")),
+        Op::CreateQueue(create_queue("b")),
     ]);
     for number in 0..TARGET_BINDINGS_MAX {
         run_bounded(world, bind("x", "a", &format!("*.{number}"))).expect("there is room");
@@ -378,8 +378,8 @@ fn exchanges_and_bindings_count_against_the_byte_quota() {
     });
     world.entry(vec![
         quota,
-        Op::CreateQueue(queue("a")),
-        exchange("x", Exchange::default()),
+        Op::CreateQueue(create_queue("a")),
+        declare_exchange("x", Exchange::default()),
     ]);
     let replies = world.entry(
         (0..10)
@@ -388,7 +388,7 @@ fn exchanges_and_bindings_count_against_the_byte_quota() {
     );
     assert_eq!(replies.iter().filter(|reply| reply.is_ok()).count(), 6);
     assert_matches!(
-        world.run(exchange("y", Exchange::default())),
+        world.run(declare_exchange("y", Exchange::default())),
         Err(Refusal::QuotaReached { .. })
     );
     world
@@ -444,7 +444,7 @@ fn unbinding_with_labels_also_removes_an_unlabelled_binding_from_format_version_
         })
     };
     for (format_version, left) in [(5, 0), (6, 1)] {
-        let mut both = Both::with([Op::CreateQueue(queue("a"))]);
+        let mut both = Both::with([Op::CreateQueue(create_queue("a"))]);
         let batch = Batch {
             format_version,
             time_ms: 0,

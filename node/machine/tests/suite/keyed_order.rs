@@ -35,7 +35,7 @@ fn key_of(position: u64) -> u64 {
     (position - 1) % KEYS
 }
 
-fn batch(from: u64) -> Op {
+fn publish_batch(from: u64) -> Op {
     let message = |number: u64| {
         let key = Bytes::from((number % KEYS).to_string());
         Message {
@@ -126,7 +126,7 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
     let mut published = 0;
     while (observer.acknowledged.values().map(Vec::len).sum::<usize>() as u64) < total {
         if published < total {
-            world.run(batch(published)).expect("there is room");
+            world.run(publish_batch(published)).expect("there is room");
             published += BATCH;
             observer.observe(&world);
         }
@@ -139,7 +139,7 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
             observer.observe(&world);
         }
         let at = rng.below(u64::from(CONSUMERS)) as usize;
-        step(&mut world, &mut rng, &mut observer, &mut consumers, at);
+        settle_some_or_detach(&mut world, &mut rng, &mut observer, &mut consumers, at);
         let pause_ms = rng.below(60);
         world.advance(pause_ms).tick();
         observer.failures += world.revoked().len() as u64;
@@ -165,7 +165,7 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
 }
 
 /// Lets one consumer acknowledge, retry or release some of its leases, or detach.
-fn step(
+fn settle_some_or_detach(
     world: &mut World,
     rng: &mut Rng,
     observer: &mut Observer,

@@ -9,7 +9,7 @@ use quorate_machine::limits::NAMESPACES_MAX;
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
 
-fn put(name: &str, revision: u64, quotas: Option<Quotas>) -> Op {
+fn put_namespace(name: &str, revision: u64, quotas: Option<Quotas>) -> Op {
     Op::PutNamespace(PutNamespace {
         name: name.into(),
         revision,
@@ -17,7 +17,7 @@ fn put(name: &str, revision: u64, quotas: Option<Quotas>) -> Op {
     })
 }
 
-fn create(namespace: &str, name: &str) -> Op {
+fn create_queue(namespace: &str, name: &str) -> Op {
     let namespace = namespace.into();
     let name = name.into();
     Op::CreateQueue(CreateQueue {
@@ -27,7 +27,7 @@ fn create(namespace: &str, name: &str) -> Op {
     })
 }
 
-fn delete(namespace: &str, name: &str) -> Op {
+fn delete_queue(namespace: &str, name: &str) -> Op {
     Op::DeleteQueue(DeleteQueue {
         namespace: namespace.into(),
         name: name.into(),
@@ -65,10 +65,10 @@ fn first_position(outcome: &Result<Reply, Refusal>) -> u64 {
 fn namespaces_isolate_names_and_sessions() {
     let mut world = World::with_queue(Order::None);
     world
-        .run(put("shop", 0, Some(Quotas::default())))
+        .run(put_namespace("shop", 0, Some(Quotas::default())))
         .expect("created");
     world
-        .run(create("shop", "jobs"))
+        .run(create_queue("shop", "jobs"))
         .expect("the name is free there");
     world.publish(&["a", "b"]);
     assert_eq!(first_position(&world.run(publish_in("shop", &["c"]))), 1);
@@ -85,7 +85,7 @@ fn namespaces_isolate_names_and_sessions() {
     };
     assert_eq!(world.run(Op::Publish(there)), Err(Refusal::UnknownProducer));
     assert_eq!(
-        world.run(create("bank", "jobs")),
+        world.run(create_queue("bank", "jobs")),
         Err(Refusal::UnknownNamespace("bank".into()))
     );
 }
@@ -100,11 +100,16 @@ fn quota_is_enforced_exactly() {
         bytes: 100,
         ..Quotas::default()
     };
-    world.run(put("shop", 0, Some(quotas))).expect("created");
+    world
+        .run(put_namespace("shop", 0, Some(quotas)))
+        .expect("created");
     let reached = |what, limit| Err(Refusal::QuotaReached { what, limit });
-    world.run(create("shop", "jobs")).expect("one");
-    world.run(create("shop", "more")).expect("two");
-    assert_eq!(world.run(create("shop", "third")), reached("queues", 2));
+    world.run(create_queue("shop", "jobs")).expect("one");
+    world.run(create_queue("shop", "more")).expect("two");
+    assert_eq!(
+        world.run(create_queue("shop", "third")),
+        reached("queues", 2)
+    );
     let subscribe = |name: &str| {
         let namespace = "shop".into();
         let queue = "jobs".into();
@@ -146,9 +151,9 @@ fn quota_is_enforced_exactly() {
         (2, 3, 1, 100)
     );
     // Other namespaces are unaffected, and raising the quota lifts the limit.
-    world.run(create("", "third")).expect("in default");
+    world.run(create_queue("", "third")).expect("in default");
     world
-        .run(put(
+        .run(put_namespace(
             "shop",
             1,
             Some(Quotas {
@@ -157,23 +162,23 @@ fn quota_is_enforced_exactly() {
             }),
         ))
         .expect("changed");
-    world.run(create("shop", "third")).expect("three");
+    world.run(create_queue("shop", "third")).expect("three");
 }
 
 #[test]
 fn deleted_namespace_leaves_only_a_tombstone() {
     let mut world = World::new();
     world
-        .run(put("shop", 0, Some(Quotas::default())))
+        .run(put_namespace("shop", 0, Some(Quotas::default())))
         .expect("created");
-    world.run(create("shop", "jobs")).expect("created");
+    world.run(create_queue("shop", "jobs")).expect("created");
     assert_eq!(
         first_position(&world.run(publish_in("shop", &["a", "b", "c"]))),
         1
     );
     world.run(write_kv("shop", 1)).expect("written");
     let in_use = Err(Refusal::NamespaceInUse { queues: 1, keys: 1 });
-    assert_eq!(world.run(put("shop", 1, None)), in_use);
+    assert_eq!(world.run(put_namespace("shop", 1, None)), in_use);
     let namespace = "shop".to_owned();
     let session = "p".to_owned();
     let holder = crate::common::holder(1);
@@ -186,7 +191,7 @@ fn deleted_namespace_leaves_only_a_tombstone() {
             resume: 0,
         }))
         .expect("open");
-    world.run(delete("shop", "jobs")).expect("deleted");
+    world.run(delete_queue("shop", "jobs")).expect("deleted");
     let gone = Put {
         key: "k".into(),
         delete: true,
@@ -199,7 +204,9 @@ fn deleted_namespace_leaves_only_a_tombstone() {
             ..Transact::default()
         }))
         .expect("deleted");
-    world.run(put("shop", 1, None)).expect("it is empty");
+    world
+        .run(put_namespace("shop", 1, None))
+        .expect("it is empty");
     while world.is_due() {
         world.tick();
     }
@@ -215,9 +222,9 @@ fn deleted_namespace_leaves_only_a_tombstone() {
         .collect();
     assert_eq!(left, [41], "what remembers the name");
     world
-        .run(put("shop", 0, Some(Quotas::default())))
+        .run(put_namespace("shop", 0, Some(Quotas::default())))
         .expect("another");
-    world.run(create("shop", "jobs")).expect("created");
+    world.run(create_queue("shop", "jobs")).expect("created");
     assert_eq!(first_position(&world.run(publish_in("shop", &["d"]))), 4);
     let Ok(Reply::Transacted(done)) = world.run(write_kv("shop", 1)) else {
         panic!("it is written")
@@ -234,11 +241,11 @@ fn positions_are_not_reused_after_a_namespace_tombstone_is_evicted() {
     for at in 0..=NAMESPACES_MAX {
         let name = format!("n{at:05}");
         let entry = vec![
-            put(&name, 0, Some(Quotas::default())),
-            create(&name, "jobs"),
+            put_namespace(&name, 0, Some(Quotas::default())),
+            create_queue(&name, "jobs"),
             publish_in(&name, &["a", "b"]),
-            delete(&name, "jobs"),
-            put(&name, 1, None),
+            delete_queue(&name, "jobs"),
+            put_namespace(&name, 1, None),
             Op::Tick(quorate_machine::command::Tick {}),
         ];
         world
@@ -251,8 +258,8 @@ fn positions_are_not_reused_after_a_namespace_tombstone_is_evicted() {
     // a tombstone now starts above the positions that `n00000` used.
     for (name, first) in [("n00000", 3), ("new", 3), ("n00007", 3)] {
         let outcomes = world.entry(vec![
-            put(name, 0, Some(Quotas::default())),
-            create(name, "jobs"),
+            put_namespace(name, 0, Some(Quotas::default())),
+            create_queue(name, "jobs"),
             publish_in(name, &["c"]),
         ]);
         assert_eq!(first_position(&outcomes[2]), first, "{name}");

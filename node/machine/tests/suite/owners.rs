@@ -165,7 +165,7 @@ fn publish(queue: &str, headers: &[(&str, &'static str)]) -> Op {
     })
 }
 
-fn schedule(version: u64, delete: bool) -> Command {
+fn write_schedule(version: u64, delete: bool) -> Command {
     let key = "$schedule/nightly".to_owned();
     let require = vec![Require {
         condition: Some(Condition::Version(RequireVersion {
@@ -226,7 +226,7 @@ pub fn sample_ops() -> Vec<Command> {
         message(),
         message(),
         user.into(),
-        schedule(0, false),
+        write_schedule(0, false),
     ]
 }
 
@@ -346,7 +346,7 @@ fn cycle_of_forwarding_rules_raises_a_warning_and_does_not_loop() {
 fn changes_of_a_schedule_are_audited() {
     let mut both = Both::new(2);
     for (version, delete) in [(0, false), (1, false), (2, true)] {
-        both.run(schedule(version, delete))
+        both.run(write_schedule(version, delete))
             .expect("it has that version");
     }
     let acts: Vec<_> = both

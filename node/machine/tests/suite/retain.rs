@@ -26,7 +26,7 @@ const NONE: Retain = Retain {
 const ROWS: u64 = 4000;
 const MANY: u64 = 1500;
 
-fn create(retain: Retain) -> World {
+fn world_with_retention(retain: Retain) -> World {
     let mut world = World::new();
     let queue = QueueSettings {
         retain,
@@ -48,7 +48,7 @@ fn create(retain: Retain) -> World {
     world
 }
 
-fn update(world: &mut World, retain: Retain) {
+fn update_retention(world: &mut World, retain: Retain) {
     let queue = QueueSettings {
         retain,
         ..QueueSettings::default()
@@ -89,7 +89,7 @@ fn publish_keys(world: &mut World, keys: &[String]) -> Outcome {
     }))
 }
 
-fn page(world: &World, from: u64) -> read::Page {
+fn read_page(world: &World, from: u64) -> read::Page {
     let start = Start {
         kind: StartKind::Position.into(),
         at: from,
@@ -99,7 +99,7 @@ fn page(world: &World, from: u64) -> read::Page {
 
 /// The first position that is stored.
 fn first_stored(world: &World) -> u64 {
-    page(world, 1)
+    read_page(world, 1)
         .messages
         .first()
         .map_or(0, |stored| stored.position)
@@ -143,7 +143,7 @@ fn evict_until_idle(world: &mut World) -> u64 {
 #[test]
 fn new_retention_limit_evicts_in_bounded_steps() {
     for until_done in [false, true] {
-        let mut world = create(Retain {
+        let mut world = world_with_retention(Retain {
             for_ms: 1_000_000,
             ..NONE
         });
@@ -158,7 +158,7 @@ fn new_retention_limit_evicts_in_bounded_steps() {
             world.unchecked = false;
         }
         world.rows_max = Some(ROWS);
-        update(
+        update_retention(
             &mut world,
             Retain {
                 until_done,
@@ -174,13 +174,13 @@ fn new_retention_limit_evicts_in_bounded_steps() {
         assert!(is_due(&world), "ticks carry on");
         evict_until_idle(&mut world);
         assert_eq!(first_stored(&world), MANY - 9);
-        assert_eq!(page(&world, 3).missing, [(3, MANY - 9)]);
+        assert_eq!(read_page(&world, 3).missing, [(3, MANY - 9)]);
     }
 }
 
 #[test]
 fn publish_evicts_many_batches_in_bounded_steps() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         count: MANY,
         ..NONE
     });
@@ -196,7 +196,7 @@ fn publish_evicts_many_batches_in_bounded_steps() {
 
 #[test]
 fn age_limit_evicts_in_bounded_steps() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         for_ms: 1_000,
         ..NONE
     });
@@ -208,7 +208,7 @@ fn age_limit_evicts_in_bounded_steps() {
     assert!(evict_until_idle(&mut world) > 2);
     assert_eq!((first_stored(&world), is_due(&world)), (0, false));
     assert_eq!(
-        page(&world, 1).missing,
+        read_page(&world, 1).missing,
         [(1, MANY + 1)],
         "what is missing to the end is said as well"
     );
@@ -261,7 +261,7 @@ fn large_keyed_batch_ages_out_in_bounded_steps() {
 
 #[test]
 fn newest_batch_is_kept_despite_size_and_count_limits() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         bytes: 1,
         count: 1,
         ..NONE
@@ -271,7 +271,7 @@ fn newest_batch_is_kept_despite_size_and_count_limits() {
     world.publish(&["d", "e"]);
     assert_eq!(first_stored(&world), 4);
     assert_eq!(world.stat().length, 2);
-    update(
+    update_retention(
         &mut world,
         Retain {
             bytes: 1,
@@ -289,7 +289,7 @@ fn newest_batch_is_kept_despite_size_and_count_limits() {
 
 #[test]
 fn evicting_a_message_revokes_its_lease() {
-    let mut world = create(Retain { count: 2, ..NONE });
+    let mut world = world_with_retention(Retain { count: 2, ..NONE });
     let session = world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
     assert_eq!(positions(&world.deliveries()), [1, 2]);
@@ -306,7 +306,7 @@ fn evicting_a_message_revokes_its_lease() {
 
 #[test]
 fn key_compaction_index_has_one_row_per_stored_key() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         latest_per_key: true,
         count: 50,
         ..NONE
@@ -339,7 +339,7 @@ fn key_compaction_index_has_one_row_per_stored_key() {
 
 #[test]
 fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         latest_per_key: true,
         until_done: true,
         ..NONE
@@ -353,7 +353,7 @@ fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
     let mut pages = 0;
     let mut found = Vec::new();
     while at <= 4 * PUBLISH_MESSAGES_MAX as u64 {
-        let page = page(&world, at);
+        let page = read_page(&world, at);
         assert!(page.next > at && page.missing.is_empty());
         at = page.next;
         pages += 1;
@@ -368,7 +368,7 @@ fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
 
 #[test]
 fn deleting_a_queue_cancels_its_retention_timer() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         for_ms: 5_000,
         until_done: true,
         ..NONE
@@ -416,7 +416,7 @@ fn late_subscription_stat(world: &World) -> read::Stat {
 
 #[test]
 fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         for_ms: 1_000_000,
         ..NONE
     });
@@ -424,7 +424,7 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
         world.publish(&vec!["m"; 3_000]);
     }
     add_scanning_sub(&mut world, 1);
-    update(
+    update_retention(
         &mut world,
         Retain {
             count: 4_000,
@@ -441,7 +441,7 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
         (stat.length, stat.unseen, stat.first_position),
         (6_001, 0, 3_001)
     );
-    update(&mut world, Retain { count: 1, ..NONE });
+    update_retention(&mut world, Retain { count: 1, ..NONE });
     let stat = late_subscription_stat(&world);
     assert_eq!((stat.length, stat.first_position), (1, 9_001));
     assert_eq!(world.stat().counts.dropped, 9_000);
@@ -449,7 +449,7 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
 
 #[test]
 fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
-    let mut world = create(Retain {
+    let mut world = world_with_retention(Retain {
         for_ms: 1_000,
         ..NONE
     });
@@ -471,7 +471,7 @@ fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
 #[test]
 fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
     for until_done in [false, true] {
-        let mut world = create(Retain {
+        let mut world = world_with_retention(Retain {
             latest_per_key: true,
             until_done,
             ..NONE
@@ -499,7 +499,7 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
 
 #[test]
 fn retention_change_does_not_restore_purged_messages() {
-    let mut world = create(NONE);
+    let mut world = world_with_retention(NONE);
     world.publish(&["a", "b"]);
     world
         .run(Op::Purge(Purge {
@@ -507,7 +507,7 @@ fn retention_change_does_not_restore_purged_messages() {
             ..Purge::default()
         }))
         .expect("it is there");
-    update(
+    update_retention(
         &mut world,
         Retain {
             until_done: true,
@@ -518,7 +518,7 @@ fn retention_change_does_not_restore_purged_messages() {
     while is_due(&world) {
         world.tick();
     }
-    assert_eq!(page(&world, 1).missing, [(1, 3)]);
+    assert_eq!(read_page(&world, 1).missing, [(1, 3)]);
 }
 
 /// A client may cache the latest value of each key. If the queue is deleted and recreated, the
@@ -529,7 +529,7 @@ fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
         latest_per_key: true,
         ..NONE
     };
-    let mut world = create(retain);
+    let mut world = world_with_retention(retain);
     publish_keys(&mut world, &["a".into(), "b".into()]).expect("they have keys");
     world.delete("jobs").expect("it is there");
     let queue = QueueSettings {
@@ -542,11 +542,11 @@ fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
         ..CreateQueue::default()
     };
     world.run(Op::CreateQueue(again)).expect("the name is free");
-    assert_eq!(page(&world, 1).missing, [(1, 3)]);
+    assert_eq!(read_page(&world, 1).missing, [(1, 3)]);
     for _ in 0..2 {
         publish_keys(&mut world, &["a".into()]).expect("it has a key");
     }
-    let read = page(&world, 2);
+    let read = read_page(&world, 2);
     assert_eq!(
         (read.missing, read.messages[0].position),
         (vec![(2, 3)], 4),

@@ -33,7 +33,7 @@ fn update(name: &str, queue: QueueSettings) -> Op {
 }
 
 /// A state in which the queue `q` has schema 7, a route and a binding.
-fn start() -> Both {
+fn with_schema_queue() -> Both {
     let create = CreateQueue {
         name: "q".into(),
         queue: with_schema(7),
@@ -84,7 +84,7 @@ fn through_exchange() -> Transact {
     command
 }
 
-fn validated(mut command: Transact, rule: u32, routed: &[u32]) -> Op {
+fn mark_validated(mut command: Transact, rule: u32, routed: &[u32]) -> Op {
     command.validated = vec![Validated {
         queue: "q".into(),
         rule,
@@ -94,30 +94,30 @@ fn validated(mut command: Transact, rule: u32, routed: &[u32]) -> Op {
     Op::Transact(command)
 }
 
-fn unvalidated() -> Outcome {
+fn unvalidated_refusal() -> Outcome {
     Err(Refusal::Unvalidated("q".into()))
 }
 
-fn length(both: &Both) -> u64 {
+fn queue_length(both: &Both) -> u64 {
     let stat = read::stat(&both.store, "default", "q", "");
     stat.expect("the queue exists").length
 }
 
 #[test]
 fn batch_must_have_passed_the_current_rule() {
-    let mut both = start();
+    let mut both = with_schema_queue();
     for rule in [0, 6, PREFIX_RULE] {
-        assert_eq!(both.try_run(publish(rule)), unvalidated());
+        assert_eq!(both.try_run(publish(rule)), unvalidated_refusal());
     }
     both.run(publish(7));
     // An update that omits the schema keeps it.
     both.run(update("q", QueueSettings::default()));
-    assert_eq!(both.try_run(publish(0)), unvalidated());
+    assert_eq!(both.try_run(publish(0)), unvalidated_refusal());
     both.run(update("q", with_schema(8)));
-    assert_eq!(both.try_run(publish(7)), unvalidated());
+    assert_eq!(both.try_run(publish(7)), unvalidated_refusal());
     both.run(update("q", with_schema(0)));
     both.run(publish(7));
-    assert_eq!(length(&both), 2);
+    assert_eq!(queue_length(&both), 2);
 }
 
 #[test]
@@ -134,34 +134,40 @@ fn transaction_must_list_the_rule_of_a_named_queue() {
         ..Transact::default()
     };
     for (command, stored) in [(transaction("q"), 2), (joining, 1)] {
-        let mut both = start();
-        assert_eq!(both.try_run(Op::Transact(command.clone())), unvalidated());
+        let mut both = with_schema_queue();
         assert_eq!(
-            both.try_run(validated(command.clone(), 6, &[])),
-            unvalidated()
+            both.try_run(Op::Transact(command.clone())),
+            unvalidated_refusal()
         );
-        both.run(validated(command, 7, &[]));
-        assert_eq!(length(&both), stored);
+        assert_eq!(
+            both.try_run(mark_validated(command.clone(), 6, &[])),
+            unvalidated_refusal()
+        );
+        both.run(mark_validated(command, 7, &[]));
+        assert_eq!(queue_length(&both), stored);
     }
 }
 
 #[test]
 fn transaction_must_list_each_routed_message() {
     for command in [transaction(""), through_exchange()] {
-        let mut both = start();
-        assert_eq!(both.try_run(Op::Transact(command.clone())), unvalidated());
+        let mut both = with_schema_queue();
         assert_eq!(
-            both.try_run(validated(command.clone(), 7, &[1])),
-            unvalidated()
+            both.try_run(Op::Transact(command.clone())),
+            unvalidated_refusal()
         );
-        both.run(validated(command, 7, &[0, 1]));
-        assert_eq!(length(&both), 2);
+        assert_eq!(
+            both.try_run(mark_validated(command.clone(), 7, &[1])),
+            unvalidated_refusal()
+        );
+        both.run(mark_validated(command, 7, &[0, 1]));
+        assert_eq!(queue_length(&both), 2);
     }
 }
 
 #[test]
 fn invalid_message_for_an_exchange_is_rejected_only_by_its_queue() {
-    let mut both = start();
+    let mut both = with_schema_queue();
     both.run(target("other", 9));
     both.run(bind("amq.fanout", "other", ""));
     let mut command = through_exchange();
@@ -173,14 +179,14 @@ fn invalid_message_for_an_exchange_is_rejected_only_by_its_queue() {
     }];
     let reply = both.try_run(Op::Transact(command));
     assert_matches!(reply, Ok(Reply::Transacted(done)) if done.rejected == [0]);
-    assert_eq!((length(&both), both.bodies("other").len()), (1, 2));
+    assert_eq!((queue_length(&both), both.bodies("other").len()), (1, 2));
 }
 
 #[test]
 fn partition_remembers_that_it_has_heard_of_a_rule() {
     let mut both = Both::with([target("q", 9)]);
     assert_matches!(read::has_rules(&both.store, "default"), Ok(false));
-    both.run(validated(transaction("q"), 0, &[]));
+    both.run(mark_validated(transaction("q"), 0, &[]));
     assert_matches!(read::has_rules(&both.store, "default"), Ok(true));
 }
 
@@ -239,7 +245,7 @@ fn conflicting_settings_are_refused() {
         ..QueueSettings::default()
     };
     for queue in [both_kinds, with_schema(1 << 31)] {
-        let refused = start().try_run(update("q", queue));
+        let refused = with_schema_queue().try_run(update("q", queue));
         assert_matches!(
             refused,
             Err(Refusal::Invalid {

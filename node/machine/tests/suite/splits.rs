@@ -137,7 +137,7 @@ impl Shards {
     /// shard.
     fn store_and_sync_layout(&mut self, state: SplitState) {
         self.store_layout(state);
-        self.sync();
+        self.sync_catalogue();
     }
 
     fn store_layout(&mut self, state: SplitState) {
@@ -152,7 +152,7 @@ impl Shards {
             .expect("it is valid");
     }
 
-    fn sync(&mut self) {
+    fn sync_catalogue(&mut self) {
         let [own, copy] = [&self.source, &self.target]
             .map(|world| read::catalogue(&world.store).expect("a catalogue"));
         let progress = read::catalogue_progress(&self.target.store).expect("a catalogue");
@@ -163,7 +163,7 @@ impl Shards {
 
     /// Copies all rows of the moving namespace to the target shard, and returns the `Import`
     /// commands.
-    fn copy(&mut self) -> Vec<Import> {
+    fn copy_rows(&mut self) -> Vec<Import> {
         let mut copier = Copier::new(&self.source.store, self.split(), 7).expect("shop exists");
         let mut imports = Vec::new();
         while copier.rows_left().is_none() {
@@ -196,16 +196,16 @@ impl Shards {
         self.store_layout(SplitState::Done);
     }
 
-    fn activate(&mut self, imports: usize) {
+    fn activate_target(&mut self, imports: usize) {
         self.record_done(imports);
-        self.sync();
+        self.sync_catalogue();
     }
 }
 
 #[test]
 fn one_shard_at_most_serves_the_namespace_and_all_steps_are_bounded() {
     let mut shards = Shards::new(3 * IMPORT_ROWS_MAX);
-    let imports = shards.copy();
+    let imports = shards.copy_rows();
     assert!(imports.iter().any(|it| it.rows.len() == IMPORT_ROWS_MAX));
     let before: MemoryStore = shards.source.store.clone();
     check::check_import(&before, &shards.target.store, shards.split()).unwrap();
@@ -217,7 +217,7 @@ fn one_shard_at_most_serves_the_namespace_and_all_steps_are_bounded() {
     let found = read::namespace(&shards.source.store, "shop");
     assert!(matches!(found, Err(ReadError::Refused(Refusal::Moved))));
 
-    shards.activate(imports.len());
+    shards.activate_target(imports.len());
     let Ok(Reply::Published { positions }) = shards.target.run(publish_to("shop")) else {
         panic!("the target does not serve");
     };
@@ -233,7 +233,7 @@ fn one_shard_at_most_serves_the_namespace_and_all_steps_are_bounded() {
 #[test]
 fn release_is_refused_after_a_change_and_after_an_abort() {
     let mut shards = Shards::new(1);
-    let imports = shards.copy().len();
+    let imports = shards.copy_rows().len();
     let stale = shards.end_split_op(imports);
     shards.source.run(publish_to("shop")).unwrap();
     assert_eq!(shards.source.run(stale), Err(Refusal::Postponed));
@@ -245,7 +245,7 @@ fn release_is_refused_after_a_change_and_after_an_abort() {
 #[test]
 fn target_skips_repeats_and_refuses_gaps_and_other_senders() {
     let mut shards = Shards::new(IMPORT_ROWS_MAX);
-    let imports = shards.copy();
+    let imports = shards.copy_rows();
     let digest = read::digest(&shards.target.store).unwrap();
     let count = imports.len() as u64;
     for (sender, number, is_accepted) in [(7, 0, true), (7, count + 1, false), (8, count, false)] {
@@ -262,16 +262,16 @@ fn target_skips_repeats_and_refuses_gaps_and_other_senders() {
 #[test]
 fn target_that_has_lost_imports_never_serves() {
     let mut shards = Shards::new(1);
-    let imports = shards.copy().len() + 1;
+    let imports = shards.copy_rows().len() + 1;
     shards.source.run(shards.end_split_op(imports)).unwrap();
-    shards.activate(imports);
+    shards.activate_target(imports);
     assert_eq!(shards.target.run(publish_to("shop")), Err(Refusal::Moved));
 }
 
 #[test]
 fn namespace_that_is_placed_before_the_target_is_active_is_created() {
     let mut shards = Shards::new(1);
-    let imports = shards.copy().len();
+    let imports = shards.copy_rows().len();
     shards.source.run(shards.end_split_op(imports)).unwrap();
     shards.record_done(imports);
     let place = PlaceNamespace {
@@ -280,7 +280,7 @@ fn namespace_that_is_placed_before_the_target_is_active_is_created() {
         shard: 1,
     };
     shards.source.run(place.into()).unwrap();
-    shards.sync();
+    shards.sync_catalogue();
     let queues = |name| read::namespace(&shards.target.store, name).unwrap().queues;
     assert_eq!([queues("mail"), queues("shop")], [0, 1]);
     check::check(&shards.target.store).unwrap();

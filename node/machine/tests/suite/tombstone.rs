@@ -28,7 +28,7 @@ fn recreated_queue() -> (World, Vec<Delivery>, Delivery) {
     (world, old, new)
 }
 
-fn lease(got: Delivery, subscription: &str) -> SettleLease {
+fn ack_lease(got: Delivery, subscription: &str) -> SettleLease {
     SettleLease {
         queue: "jobs".into(),
         subscription: subscription.into(),
@@ -40,7 +40,7 @@ fn transact(world: &mut World, transact: Transact) -> Outcome {
     world.run(Op::Transact(transact))
 }
 
-fn put() -> Vec<Put> {
+fn old_worker_writes() -> Vec<Put> {
     vec![Put {
         key: "result".into(),
         value: "of the old worker".into(),
@@ -48,7 +48,7 @@ fn put() -> Vec<Put> {
     }]
 }
 
-fn start(at: u64) -> Start {
+fn start_at(at: u64) -> Start {
     Start {
         kind: StartKind::Position.into(),
         at,
@@ -92,8 +92,8 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
     let before = world.store.clone();
     for got in &old {
         let late = Transact {
-            settle: vec![lease(*got, "")],
-            put: put(),
+            settle: vec![ack_lease(*got, "")],
+            put: old_worker_writes(),
             ..Transact::default()
         };
         let found = Found::NotHeld(got.position);
@@ -120,7 +120,7 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
         };
         let late = Transact {
             require,
-            put: put(),
+            put: old_worker_writes(),
             ..Transact::default()
         };
         assert_eq!(transact(&mut world, late), Err(refusal));
@@ -143,7 +143,7 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
             &mut world,
             Transact {
                 require,
-                put: put(),
+                put: old_worker_writes(),
                 ..Transact::default()
             }
         ),
@@ -152,8 +152,8 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
     assert_eq!(world.store, before);
     // The new message's consumer can still settle it.
     let settle = Transact {
-        settle: vec![lease(new, "")],
-        put: put(),
+        settle: vec![ack_lease(new, "")],
+        put: old_worker_writes(),
         ..Transact::default()
     };
     assert!(transact(&mut world, settle).is_ok());
@@ -175,7 +175,7 @@ fn positions_of_a_deleted_queue_match_no_message() {
     let seek = |at| {
         Op::Seek(Seek {
             queue: "jobs".into(),
-            to: start(at),
+            to: start_at(at),
             ..Seek::default()
         })
     };
@@ -186,7 +186,8 @@ fn positions_of_a_deleted_queue_match_no_message() {
     };
     assert_eq!(world.run(seek(3)), Err(below));
     assert_eq!(world.run(seek(4)), Ok(Reply::Sought { position: 4 }));
-    let page = read::messages(&world.store, "", "jobs", &start(1), 10).expect("not beyond the end");
+    let page =
+        read::messages(&world.store, "", "jobs", &start_at(1), 10).expect("not beyond the end");
     assert_eq!(
         (page.missing, page.messages[0].position, page.end),
         (vec![(1, 4)], 4, 5)
@@ -280,8 +281,8 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
         "the same message, and not the same token"
     );
     let late = Transact {
-        settle: vec![lease(old, "w")],
-        put: put(),
+        settle: vec![ack_lease(old, "w")],
+        put: old_worker_writes(),
         ..Transact::default()
     };
     let refusal = Refusal::PreconditionFailed {
@@ -291,7 +292,7 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
     };
     assert_eq!(transact(&mut world, late), Err(refusal));
     let settle = Transact {
-        settle: vec![lease(new, "w")],
+        settle: vec![ack_lease(new, "w")],
         ..Transact::default()
     };
     assert!(transact(&mut world, settle).is_ok());
@@ -309,7 +310,7 @@ fn seek_does_not_reuse_lease_tokens() {
     let (mut world, _, new) = recreated_queue();
     let seek = Seek {
         queue: "jobs".into(),
-        to: start(new.position),
+        to: start_at(new.position),
         ..Seek::default()
     };
     world.run(Op::Seek(seek)).expect("it is stored");

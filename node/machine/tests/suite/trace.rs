@@ -11,7 +11,7 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::tables::EventKind::{self, *};
 use quorate_machine::{apply, check};
 
-fn queue(trace_bytes: u64) -> Op {
+fn create_traced_queue(trace_bytes: u64) -> Op {
     Op::CreateQueue(CreateQueue {
         name: "jobs".into(),
         queue: QueueSettings {
@@ -46,7 +46,7 @@ fn kinds(trace: &Trace) -> Vec<EventKind> {
 }
 
 /// Attaches a consumer with a display name.
-fn consumer(name: &str) -> Op {
+fn attach_named(name: &str) -> Op {
     let Op::Attach(attach) = attach("jobs", 1, 1000) else {
         panic!("it attaches")
     };
@@ -78,7 +78,9 @@ fn trace_records_publisher_consumers_and_outcome() {
             user: Some(ada),
         }))
         .expect("lawful");
-    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world
+        .run(create_traced_queue(TRACE_BYTES_MIN))
+        .expect("lawful");
     let by_ada = |op: Op| Command {
         caller: Some(Caller {
             user: 1,
@@ -87,7 +89,10 @@ fn trace_records_publisher_consumers_and_outcome() {
         ..Command::from(op)
     };
     let publish = by_ada(Op::Publish(publish("jobs", (0, 0), 0, &["a", "b", "c"])));
-    let batch = Batch::new(world.clock_ms, vec![publish, by_ada(consumer("worker-7"))]);
+    let batch = Batch::new(
+        world.clock_ms,
+        vec![publish, by_ada(attach_named("worker-7"))],
+    );
     world.last = Some(apply(&mut world.store, &batch.encode()).expect("memory works"));
     let got = world.deliveries();
     assert_eq!(got.len(), 3);
@@ -131,9 +136,11 @@ fn trace_records_publisher_consumers_and_outcome() {
 #[test]
 fn trace_evicts_oldest_events_at_its_byte_limit() {
     let mut world = World::new();
-    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world
+        .run(create_traced_queue(TRACE_BYTES_MIN))
+        .expect("lawful");
     let name = "a name for people that is as long as it may be, so that there is more to write of each of them";
-    world.run(consumer(name)).expect("lawful");
+    world.run(attach_named(name)).expect("lawful");
     for _ in 0..600 {
         world
             .run(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
@@ -152,7 +159,9 @@ fn trace_evicts_oldest_events_at_its_byte_limit() {
 fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
     for deleted in [false, true] {
         let mut world = World::new();
-        world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
+        world
+            .run(create_traced_queue(TRACE_BYTES_MIN))
+            .expect("lawful");
         for _ in 0..300 {
             world
                 .run(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
@@ -207,7 +216,9 @@ fn evicting_many_trace_events_is_spread_over_several_log_entries() {
         rows_max: Some(1),
         ..World::new()
     };
-    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world
+        .run(create_traced_queue(TRACE_BYTES_MIN))
+        .expect("lawful");
     for _ in 0..4000 {
         world
             .run(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
@@ -242,7 +253,9 @@ fn evicting_many_trace_events_is_spread_over_several_log_entries() {
 #[test]
 fn nonexistent_message_has_no_trace() {
     let mut world = World::new();
-    world.run(queue(TRACE_BYTES_MIN)).expect("lawful");
+    world
+        .run(create_traced_queue(TRACE_BYTES_MIN))
+        .expect("lawful");
     for position in [0, 1, u64::MAX] {
         match read::trace(&world.store, "", "jobs", position, 0) {
             Err(read::ReadError::Refused(Refusal::UnknownMessage(at))) => assert_eq!(at, position),

@@ -85,7 +85,7 @@ fn require(condition: Condition) -> Vec<Require> {
 }
 
 /// A typical handler's transaction: it acknowledges two messages, publishes one and writes a key.
-fn step(got: &[Delivery]) -> Transact {
+fn handler_transaction(got: &[Delivery]) -> Transact {
     Transact {
         producer: 1,
         epoch: 1,
@@ -107,7 +107,7 @@ fn expect_transacted(outcome: Outcome) -> Transacted {
 #[test]
 fn resent_transaction_is_applied_once() {
     let (mut world, got) = world();
-    let first = expect_transacted(world.run(Op::Transact(step(&got))));
+    let first = expect_transacted(world.run(Op::Transact(handler_transaction(&got))));
     assert_eq!(
         (
             first.published[0].positions[0].first_position,
@@ -116,7 +116,7 @@ fn resent_transaction_is_applied_once() {
         (4, &[1][..])
     );
     for _ in 0..2 {
-        let again = expect_transacted(world.run(Op::Transact(step(&got))));
+        let again = expect_transacted(world.run(Op::Transact(handler_transaction(&got))));
         assert_eq!(
             again,
             Transacted {
@@ -130,7 +130,7 @@ fn resent_transaction_is_applied_once() {
     // already settled.
     let stale = world.run(Op::Transact(Transact {
         seq: 2,
-        ..step(&got)
+        ..handler_transaction(&got)
     }));
     let found = Found::NotHeld(1);
     assert_eq!(
@@ -156,13 +156,16 @@ fn resent_transaction_is_applied_once() {
         [2]
     );
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 2 });
-    assert_eq!(world.run(Op::Transact(step(&got))), forgotten);
+    assert_eq!(
+        world.run(Op::Transact(handler_transaction(&got))),
+        forgotten
+    );
 }
 
-/// Invalid variants of [`step`], each with a label for its defect.
+/// Invalid variants of [`handler_transaction`], each with a label for its defect.
 #[allow(clippy::too_many_lines)] // a table of cases
-fn invalid_steps(got: &[Delivery]) -> Vec<(&'static str, Transact)> {
-    let good = || step(got);
+fn invalid_transactions(got: &[Delivery]) -> Vec<(&'static str, Transact)> {
+    let good = || handler_transaction(got);
     let with = |condition| Transact {
         require: require(condition),
         ..good()
@@ -328,7 +331,7 @@ fn a_refused_transaction_changes_no_row() {
         .run(Op::Tick(quorate_machine::command::Tick {}))
         .expect("time passes");
     let before = world.store.clone();
-    for (what, transact) in invalid_steps(&got) {
+    for (what, transact) in invalid_transactions(&got) {
         let outcome = world.run(Op::Transact(transact));
         assert!(outcome.is_err(), "{what}: {outcome:?}");
         let effects = &world.last.as_ref().expect("an entry was applied").effects;
@@ -337,7 +340,7 @@ fn a_refused_transaction_changes_no_row() {
         check::check(&world.store).expect(what);
     }
     // The valid transaction still succeeds.
-    expect_transacted(world.run(Op::Transact(step(&got))));
+    expect_transacted(world.run(Op::Transact(handler_transaction(&got))));
 }
 
 #[test]
@@ -417,9 +420,9 @@ proptest! {
     #[test]
     fn corrupt_transactions_do_not_panic(at in any::<prop::sample::Index>(), with in any::<u8>(), cut in any::<prop::sample::Index>()) {
         let (mut world, got) = world();
-        let mut all: Vec<Command> = invalid_steps(&got).into_iter().filter(|(what, _)| !what.starts_with("too many"))
+        let mut all: Vec<Command> = invalid_transactions(&got).into_iter().filter(|(what, _)| !what.starts_with("too many"))
             .map(|(_, transact)| Op::Transact(transact).into()).collect();
-        all.push(Op::Transact(step(&got)).into());
+        all.push(Op::Transact(handler_transaction(&got)).into());
         let mut bytes = Batch::new(world.clock_ms, all).encode().to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= with;

@@ -22,7 +22,7 @@ fn admin() -> User {
     }
 }
 
-fn put(name: &str, revision: u64, user: Option<User>) -> Op {
+fn put_user(name: &str, revision: u64, user: Option<User>) -> Op {
     Op::PutUser(PutUser {
         name: name.into(),
         revision,
@@ -37,7 +37,7 @@ fn as_caller(user: u64, revision: u64, op: Op) -> Command {
     }
 }
 
-fn refusals(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
+fn apply_and_list_refusals(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
     let applied = apply(
         &mut world.store,
         &Batch::new(world.clock_ms, commands).encode(),
@@ -60,26 +60,26 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
     // Anonymous commands are allowed until the first user exists, even within one entry.
     let entry = vec![
         as_caller(0, 0, create("a")),
-        as_caller(0, 0, put("ada", 0, Some(admin()))),
+        as_caller(0, 0, put_user("ada", 0, Some(admin()))),
         as_caller(0, 0, create("b")),
         as_caller(1, 1, create("c")),
     ];
     assert_eq!(
-        refusals(&mut world, entry),
+        apply_and_list_refusals(&mut world, entry),
         [None, None, gone.clone(), None]
     );
     // Each change to a user invalidates that user's earlier authorizations, and no other user's.
     let entry = vec![
-        as_caller(1, 1, put("ben", 0, Some(User::default()))),
+        as_caller(1, 1, put_user("ben", 0, Some(User::default()))),
         as_caller(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
-        as_caller(1, 1, put("ben", 1, Some(User::default()))),
+        as_caller(1, 1, put_user("ben", 1, Some(User::default()))),
         as_caller(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
         as_caller(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
-        as_caller(1, 1, put("ben", 2, None)),
+        as_caller(1, 1, put_user("ben", 2, None)),
         as_caller(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
         as_caller(2, 0, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
     ];
-    let refused = refusals(&mut world, entry);
+    let refused = apply_and_list_refusals(&mut world, entry);
     assert_eq!(refused[..6], [None, None, None, gone.clone(), None, None]);
     assert_eq!(
         refused[6..],
@@ -88,11 +88,14 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
     );
     // A user that is recreated under the same name gets a new id.
     let entry = vec![
-        put("ben", 0, Some(User::default())).into(),
+        put_user("ben", 0, Some(User::default())).into(),
         as_caller(2, 1, create("d")),
         as_caller(3, 1, create("d")),
     ];
-    assert_eq!(refusals(&mut world, entry), [None, gone, None]);
+    assert_eq!(
+        apply_and_list_refusals(&mut world, entry),
+        [None, gone, None]
+    );
 }
 
 #[test]
@@ -113,7 +116,7 @@ fn last_administrator_cannot_be_locked_out() {
     };
     for user in [User::default(), without.clone(), late.clone()] {
         assert_eq!(
-            world.run(put("ada", 0, Some(user))),
+            world.run(put_user("ada", 0, Some(user))),
             Err(Refusal::LastAdmin)
         );
     }
@@ -122,14 +125,16 @@ fn last_administrator_cannot_be_locked_out() {
         ..without.clone()
     };
     assert_eq!(
-        world.run(put("ada", 0, Some(always))),
+        world.run(put_user("ada", 0, Some(always))),
         Ok(Reply::Updated { revision: 1 })
     );
     for user in [None, Some(without), Some(late)] {
-        assert_eq!(world.run(put("ada", 1, user)), Err(Refusal::LastAdmin));
+        assert_eq!(world.run(put_user("ada", 1, user)), Err(Refusal::LastAdmin));
     }
-    world.run(put("ben", 0, Some(admin()))).expect("another");
-    world.run(put("ada", 1, None)).expect("ben is left");
+    world
+        .run(put_user("ben", 0, Some(admin())))
+        .expect("another");
+    world.run(put_user("ada", 1, None)).expect("ben is left");
     assert_eq!(
         read::users(&world.store, "", 0)
             .expect("memory works")
@@ -149,7 +154,7 @@ fn debug_output_omits_credential_hashes() {
         }],
         ..admin()
     };
-    let printed = format!("{:?}", put("ada", 0, Some(user)));
+    let printed = format!("{:?}", put_user("ada", 0, Some(user)));
     assert!(
         printed.contains("ada") && !printed.contains("secret") && !printed.contains("77"),
         "{printed}"

@@ -100,7 +100,7 @@ fn find_conflict(join: &Join, record: Option<&Record>) -> Option<String> {
 impl Naive {
     /// Applies a transaction's change to a fan-in or event. If another partition stores the fan-in
     /// or event, relays the change there instead.
-    pub(crate) fn join(
+    pub(crate) fn apply_or_relay_join(
         &mut self,
         namespace: &str,
         join: &Join,
@@ -169,7 +169,7 @@ impl Naive {
             delete: false,
             ttl_ms: KEPT_MS,
         };
-        self.put(namespace, &put, true, false).map(drop)
+        self.put_key(namespace, &put, true, false).map(drop)
     }
 
     /// The queue's id and purge count, or null if the queue does not exist.
@@ -267,7 +267,7 @@ impl Naive {
             delete: false,
             ttl_ms,
         };
-        self.put(&home.namespace, &put, true, needs_quota)
+        self.put_key(&home.namespace, &put, true, needs_quota)
     }
 
     /// Applies a `Join` to the KV record of its fan-in or event. Returns the outcome and the

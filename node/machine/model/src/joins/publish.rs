@@ -84,7 +84,7 @@ impl Naive {
             self.reject_if_byte_quota_set(&home.namespace)?;
         }
         self.transit.is_joining = true;
-        let positions = self.place(&home.namespace, queue, &encoded);
+        let positions = self.place_in_partitions(&home.namespace, queue, &encoded);
         self.transit.is_joining = false;
         positions
     }

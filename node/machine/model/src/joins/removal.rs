@@ -58,7 +58,7 @@ impl Naive {
             };
             self.write_key(namespace, &put, join.keeps_open).map(drop)
         } else if self.queues.contains_key(&path(namespace, &queue)) {
-            self.cancel(
+            self.cancel_message(
                 namespace,
                 &Cancel {
                     queue,
@@ -99,7 +99,7 @@ impl Naive {
             self.relay_removal(namespace, &put.key, "", keeps_open)?;
             self.detach_waiter(namespace, put)?;
         }
-        self.put(namespace, put, false, true)
+        self.put_key(namespace, put, false, true)
     }
 
     /// Keeps a pending wait's timeout alive when the event's record is about to be deleted. The

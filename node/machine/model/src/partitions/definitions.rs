@@ -95,7 +95,7 @@ impl Naive {
 
     /// Applies an operation that changes a partitioned queue, and relays the queue's new definition
     /// to the other partitions. Returns `None` for any other operation.
-    pub(crate) fn redefine(&mut self, op: &Op) -> Option<Outcome> {
+    pub(crate) fn change_partitioned_queue(&mut self, op: &Op) -> Option<Outcome> {
         let (namespace, name) = op.defines()?;
         let count = self.queues.get(&path(namespace, name))?.partitioning?.count;
         let mut bound = op.clone();

@@ -330,7 +330,9 @@ impl Naive {
                     .iter()
                     .map(|it| Message::decode(it.clone()).unwrap_or_default()),
             );
-            return self.deliver(namespace, name, &decoded).map(|_| true);
+            return self
+                .adapt_and_publish(namespace, name, &decoded)
+                .map(|_| true);
         }
         // Accept messages with a priority even if the queue has no priorities. They were already
         // confirmed to the publisher, so it is too late to reject them.

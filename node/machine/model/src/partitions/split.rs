@@ -81,7 +81,7 @@ impl Naive {
 
     /// Stores the messages that belong in this partition of a queue, and relays the others. Returns
     /// one position for each message.
-    pub(crate) fn place(
+    pub(crate) fn place_in_partitions(
         &mut self,
         namespace: &str,
         name: &str,

@@ -130,7 +130,7 @@ impl Naive {
             found => found?.ids(),
         };
         outcome.entry.is_of_run = is_workflow;
-        let positions = self.place(namespace, name, messages)?;
+        let positions = self.place_in_partitions(namespace, name, messages)?;
         let Some(stored) = positions.iter().find(|it| it.first_position != 0) else {
             return Ok(positions);
         };

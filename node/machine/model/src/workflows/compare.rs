@@ -18,7 +18,7 @@ pub(super) fn finished_state(run: &Run) -> Option<RunState> {
     })
 }
 
-fn state(queue: &Queue, position: u64, run: &Run) -> RunState {
+fn run_state(queue: &Queue, position: u64, run: &Run) -> RunState {
     finished_state(run).unwrap_or_else(|| match queue.subs["default"].row(position).at {
         At::Leased { .. } => RunState::Running,
         At::Retrying { .. } => RunState::Waiting,
@@ -60,7 +60,7 @@ fn compare_list(
     let all = || {
         queue
             .kept_runs()
-            .map(|(position, run)| (position, run, state(queue, position, run)))
+            .map(|(position, run)| (position, run, run_state(queue, position, run)))
     };
     let mut expected =
         Vec::from_iter(all().filter(|(.., state)| wanted.is_none_or(|it| it == *state)));
@@ -123,7 +123,7 @@ fn compare_run(
         .unwrap_or_default();
     check_equal(&what, &page.result, &result)?;
     let info = page.run;
-    let state = state(queue, position, run);
+    let state = run_state(queue, position, run);
     check_equal(
         &what,
         &(info.position, &info.key, info.state),

@@ -13,7 +13,7 @@ use crate::fields::require;
 use crate::naive::{At, Naive, Queue};
 use crate::partitions::{Source, partition};
 
-fn body(message: &Bytes) -> Bytes {
+fn decode_body(message: &Bytes) -> Bytes {
     Message::decode(message.clone()).unwrap_or_default().body
 }
 
@@ -54,14 +54,18 @@ impl Naive {
             }
             // The relayed signal was already confirmed to its sender, so it must not be lost. If a
             // plain queue has replaced the workflow, store the signal as an ordinary message.
-            AddressKind::Signal if is_relayed && !queue.settings.workflow() => {
-                self.with_address(None, |own| own.place(namespace, name, messages))
-            }
+            AddressKind::Signal if is_relayed && !queue.settings.workflow() => self
+                .with_address(None, |own| {
+                    own.place_in_partitions(namespace, name, messages)
+                }),
             _ if is_relayed && !queue.settings.workflow() => Ok(Vec::new()),
             _ => {
                 require(queue.settings.workflow(), "workflow")?;
-                require(is_relayed || body(&messages[0]).len() <= 1 << 20, "value")?;
-                self.place(namespace, name, messages)
+                require(
+                    is_relayed || decode_body(&messages[0]).len() <= 1 << 20,
+                    "value",
+                )?;
+                self.place_in_partitions(namespace, name, messages)
             }
         }
     }
@@ -83,7 +87,7 @@ impl Naive {
         let signal = Entry {
             name: address.name.clone(),
             id: address.id.clone(),
-            value: body(message),
+            value: decode_body(message),
             ..Entry::of(EntryKind::Signal)
         };
         let is_new = match (position, address.kind()) {
@@ -103,7 +107,7 @@ impl Naive {
             }
             (None, _) => false,
             (Some(position), AddressKind::Signal) => {
-                queue.signal(position, signal, can_refuse, now_ms)?
+                queue.append_signal(position, signal, can_refuse, now_ms)?
             }
             (Some(position), _) => {
                 self.cancel_or_resume_run(namespace, workflow, position, address, can_refuse)?
@@ -217,7 +221,7 @@ impl Naive {
 impl Queue {
     /// Appends a signal to a workflow run's journal. Returns false if the run already has a signal
     /// with this id.
-    fn signal(
+    fn append_signal(
         &mut self,
         position: u64,
         signal: Entry,

@@ -27,7 +27,7 @@ pub(super) fn offsets(world: &World) -> Vec<u64> {
     world.records(true).into_iter().map(|it| it.0).collect()
 }
 
-pub(super) fn chunks(world: &World) -> usize {
+pub(super) fn chunk_count(world: &World) -> usize {
     world
         .store
         .rows()
@@ -403,7 +403,7 @@ fn sweep_deletes_the_chunk_of_a_superseded_message_that_was_already_acknowledged
     world.settle_one(world.deliveries()[0], Outcome::Ack);
     world.append(&records, None);
     world.advance_and_tick(0);
-    assert_eq!(chunks(&world), 1);
+    assert_eq!(chunk_count(&world), 1);
 }
 
 #[test]
@@ -412,7 +412,7 @@ fn sweep_gets_through_a_chunk_that_is_larger_than_a_tick() {
     world.append(&vec![record("k", "v"); 10_000], None);
     (0..30).for_each(|_| drop(world.ok(Tick {})));
     assert!(!world.is_due());
-    assert_eq!(chunks(&world), 1);
+    assert_eq!(chunk_count(&world), 1);
 }
 
 #[test]
@@ -426,7 +426,7 @@ fn large_batches_supersede_each_other_before_a_tick_has_run() {
     }
     world.advance_and_tick(0);
     assert_eq!(
-        chunks(&world),
+        chunk_count(&world),
         3,
         "a batch has two chunks, and the first keeps one for its last key"
     );

@@ -99,7 +99,7 @@ fn id_and_owner(by: u64) -> (u64, u64) {
 }
 
 impl Producer {
-    fn sequence(&self, by: u64) -> Sequence {
+    fn next_sequence(&self, by: u64) -> Sequence {
         let (producer, owner) = id_and_owner(by);
         let first = self
             .sent
@@ -139,7 +139,7 @@ impl Model {
             (key.to_string(), has_value.then(|| at.to_string()))
         };
         let records = Vec::from_iter((offset..).zip(keys).map(record));
-        let sequence = by.map(|by| self.producers.entry(by).or_default().sequence(by));
+        let sequence = by.map(|by| self.producers.entry(by).or_default().next_sequence(by));
         assert_eq!(
             world.append(&records, sequence),
             Appended::Stored {
@@ -169,7 +169,7 @@ impl Model {
         let Some(own) = self.producers.get(&by).filter(|it| !it.sent.is_empty()) else {
             return;
         };
-        let next = own.sequence(by);
+        let next = own.next_sequence(by);
         let one = [("0".to_owned(), None)];
         let mut send = |sequence| world.append(&one, Some(sequence));
         match *step {
@@ -384,7 +384,7 @@ impl Model {
 
     /// Removes whatever holds compaction back. Then checks that compaction leaves exactly the
     /// latest value of each key.
-    fn finish(&mut self, world: &mut World) {
+    fn check_final_compaction(&mut self, world: &mut World) {
         let open = Vec::from_iter(
             self.producers
                 .iter()
@@ -451,7 +451,7 @@ proptest! {
         let mut model = Model::default();
         model.step(world, &Step::Compact(is_compacted));
         steps.iter().for_each(|step| model.step(world, step));
-        model.finish(world);
+        model.check_final_compaction(world);
     }
 
     /// The invariant check after each entry also verifies the log's size counters.

@@ -6,7 +6,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::versions::{JOINS, OUTBOXES};
 
-use super::limits::{chunks, large_record, offsets, set_quota};
+use super::limits::{chunk_count, large_record, offsets, set_quota};
 use super::*;
 use crate::common::attach;
 
@@ -52,12 +52,12 @@ fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
         .iter()
         .for_each(|one| world.settle_one(*one, Outcome::Ack));
     world.advance_and_tick(LAG_MS);
-    assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
+    assert_eq!((offsets(&world), chunk_count(&world)), (vec![3], 2));
 
     world.settle_one(got[0], Outcome::Release);
     world.settle_one(world.deliveries()[0], Outcome::Park);
     world.advance_and_tick(TOMBSTONE_MS);
-    assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
+    assert_eq!((offsets(&world), chunk_count(&world)), (vec![3], 2));
     let (parked, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
     assert!(
         parked
@@ -72,7 +72,7 @@ fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
         ..DeleteSub::default()
     });
     world.advance_and_tick(0);
-    assert_eq!(chunks(&world), 1);
+    assert_eq!(chunk_count(&world), 1);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn retention_does_not_revive_keys_in_a_batch_that_is_kept_for_a_parked_record() 
         [Outcome::Park].into_iter().chain([Outcome::Ack; 4]),
     );
     world.advance_and_tick(retention_ms);
-    assert_eq!(chunks(&world), 1);
+    assert_eq!(chunk_count(&world), 1);
 
     world.ok(subscribe("new"));
     let (found, _) = read::peek(&world.store, "", LOG, "new", 0, 9, None).expect("it exists");
@@ -268,11 +268,11 @@ fn unfinished_record_does_not_stop_retention_and_stays_in_its_subscription() {
         .iter()
         .for_each(|one| world.settle_one(*one, Outcome::Ack));
     world.advance_and_tick(retention_ms);
-    assert_eq!(chunks(&world), 1);
+    assert_eq!(chunk_count(&world), 1);
 
     world.settle_one(got[0], Outcome::Release);
     world.settle_one(world.deliveries()[0], Outcome::Ack);
-    assert_eq!(chunks(&world), 0);
+    assert_eq!(chunk_count(&world), 0);
 }
 
 #[test]

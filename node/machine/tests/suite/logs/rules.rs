@@ -16,7 +16,7 @@ use super::{
 };
 use crate::common::World;
 
-fn offset(appended: Appended) -> u64 {
+fn stored_offset(appended: Appended) -> u64 {
     let Appended::Stored { offset, .. } = appended else {
         panic!("{appended:?}")
     };
@@ -34,7 +34,7 @@ fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
     let mut world = World::with_log(compacted_settings());
     for _ in 0..2 {
         assert_eq!(
-            offset(world.append(&[record("a", "1")], Some(Sequence::default()))),
+            stored_offset(world.append(&[record("a", "1")], Some(Sequence::default()))),
             0
         );
         world.advance_and_tick(LAG_MS);
@@ -66,7 +66,7 @@ fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
         let first = if is_skipped { numbers_from - 1 } else { 0 };
         assert_eq!([world.bounds().start, world.bounds().end], [0; 2]);
         assert_eq!(
-            offset(world.append(&[record("a", "1"), record("b", "1")], None)),
+            stored_offset(world.append(&[record("a", "1"), record("b", "1")], None)),
             first
         );
 
@@ -95,7 +95,10 @@ fn ordinary_queue_that_is_created_again_after_a_data_loss_does_not_reuse_offsets
             name: LOG.into(),
             ..CreateQueue::default()
         });
-        assert_eq!(offset(world.append(&[record("a", "1")], None)), first);
+        assert_eq!(
+            stored_offset(world.append(&[record("a", "1")], None)),
+            first
+        );
         assert_eq!(world.bounds().start, 0);
         world.ok(DeleteQueue {
             name: LOG.into(),
@@ -125,9 +128,9 @@ fn producer_sequence_number_wraps_around_and_idle_producer_state_expires() {
             ..Sequence::default()
         })
     };
-    assert_eq!(offset(world.append(&two, at(i32::MAX as u32))), 0);
+    assert_eq!(stored_offset(world.append(&two, at(i32::MAX as u32))), 0);
     assert_eq!(world.append(&two, at(0)), Appended::OutOfOrder);
-    assert_eq!(offset(world.append(&two, at(1))), 2);
+    assert_eq!(stored_offset(world.append(&two, at(1))), 2);
     world.advance_and_tick(APPENDER_TTL_MS);
     assert_eq!(
         read::appenders(&world.store, PARTITION, LOG, None).expect("it exists"),
@@ -144,7 +147,7 @@ fn producer_sequence_number_wraps_around_and_idle_producer_state_expires() {
         ),
         Appended::OutOfOrder
     );
-    assert_eq!(offset(world.append(&two, at(9))), 4);
+    assert_eq!(stored_offset(world.append(&two, at(9))), 4);
 }
 
 #[test]

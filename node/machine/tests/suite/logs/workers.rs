@@ -70,13 +70,13 @@ fn position_of(value: &[u8]) -> u64 {
         .expect("a position")
 }
 
-fn peek(world: &World, queue: &str, from: u64) -> Option<u64> {
+fn peek_original_position(world: &World, queue: &str, from: u64) -> Option<u64> {
     let (found, _) = read::peek(&world.store, "", queue, "", from, 1, None).expect("it exists");
     let message = Message::decode(found.first()?.message.clone()).expect("a message");
     Some(position_of(&message.body))
 }
 
-fn start(is_upgraded: bool) -> World {
+fn world_with_log_and_queue(is_upgraded: bool) -> World {
     let mut world = World {
         version: (!is_upgraded).then_some(OUTBOXES),
         ..World::new()
@@ -144,7 +144,10 @@ impl Model {
                 self.unfinished.contains(&got.position),
                 "{got:?} is delivered again"
             );
-            assert_eq!(peek(world, LOG, got.position), Some(got.position));
+            assert_eq!(
+                peek_original_position(world, LOG, got.position),
+                Some(got.position)
+            );
             world.settle_one(got, outcome);
             if outcome != Outcome::Retry {
                 self.unfinished.remove(&got.position);
@@ -156,7 +159,7 @@ impl Model {
     }
 
     fn take_copies(&mut self, world: &mut World) {
-        while let Some(position) = peek(world, DEAD, 0) {
+        while let Some(position) = peek_original_position(world, DEAD, 0) {
             assert_eq!(self.copies.first(), Some(&position));
             self.copies.remove(0);
             world.ok(Purge {
@@ -208,7 +211,7 @@ impl Model {
 
     /// Checks that, with the quota in place, everything drains and compaction frees the replaced
     /// records.
-    fn finish(&mut self, world: &mut World) {
+    fn drain_and_check(&mut self, world: &mut World) {
         self.step(world, &Step::Upgrade);
         world.advance_and_tick(TOMBSTONE_MS);
         self.settle_records(world, std::iter::repeat(Outcome::Ack));
@@ -259,9 +262,9 @@ proptest! {
         is_upgraded: bool,
         steps in collection::vec(step(), 1..40),
     ) {
-        let world = &mut start(is_upgraded);
+        let world = &mut world_with_log_and_queue(is_upgraded);
         let mut model = Model::default();
         steps.iter().for_each(|step| model.step(world, step));
-        model.finish(world);
+        model.drain_and_check(world);
     }
 }

@@ -383,9 +383,9 @@ impl Run {
                 self.cluster.ok(0, publish("", "jobs", &messages));
             }
             Step::Cut => drop(self.cluster.ok(0, partition_keeping_key_order())),
-            Step::Lease(at, credit) => self.lease(at, credit, false),
+            Step::Lease(at, credit) => self.lease_and_check_order(at, credit, false),
             Step::Settle(at, outcome) => {
-                self.lease(at, 3, outcome != Settled::Release);
+                self.lease_and_check_order(at, 3, outcome != Settled::Release);
                 self.cluster.settle_held(at, 0, outcome);
             }
             Step::Tick => self.cluster.world(0).advance(CUT_CHECK_MS).tick(),
@@ -393,7 +393,7 @@ impl Run {
         }
     }
 
-    fn lease(&mut self, at: u32, credit: u32, finishes: bool) {
+    fn lease_and_check_order(&mut self, at: u32, credit: u32, finishes: bool) {
         for got in self.cluster.lease_with_credit(at, credit) {
             let store = self.cluster.store(at);
             let namespace = partition_namespace(at);

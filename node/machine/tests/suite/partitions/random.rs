@@ -240,8 +240,8 @@ impl Run {
 
     fn step(&mut self, step: Step) {
         match step {
-            Step::Partition(name, count) => self.partition(name, count),
-            Step::Change(name, change) => self.change(name, change),
+            Step::Partition(name, count) => self.create_or_add_partitions(name, count),
+            Step::Change(name, change) => self.change_queue(name, change),
             Step::Publish {
                 at,
                 queue,
@@ -321,7 +321,7 @@ impl Run {
             }
             Step::Arrive(_) if self.flights.is_empty() => {}
             Step::Arrive(which) => self.deliver_flight(&which.get(&self.flights).clone(), true),
-            Step::Trim(at) => self.trim(at),
+            Step::Trim(at) => self.trim_outboxes(at),
             Step::Tick(at) => self.cluster.world(at).advance(STALLED_OUTBOX_MS / 3).tick(),
             Step::Drain => self.drain(),
         }
@@ -335,7 +335,7 @@ impl Run {
         }
     }
 
-    fn partition(&mut self, name: &str, partitions: u32) {
+    fn create_or_add_partitions(&mut self, name: &str, partitions: u32) {
         let before = self.settings(0, name);
         let create = CreateQueue {
             settings: single_attempt_settings(),
@@ -351,7 +351,7 @@ impl Run {
         self.cluster.ok(0, op);
     }
 
-    fn change(&mut self, queue: &str, change: Change) {
+    fn change_queue(&mut self, queue: &str, change: Change) {
         let Some(settings) = self.settings(0, queue) else {
             return;
         };
@@ -360,8 +360,8 @@ impl Run {
         let op: Op = match change {
             Change::Delete => delete(queue),
             Change::Replace(partitions) => {
-                self.change(queue, Change::Delete);
-                return self.partition(queue, partitions);
+                self.change_queue(queue, Change::Delete);
+                return self.create_or_add_partitions(queue, partitions);
             }
             Change::Limit(max_length) => {
                 let own = QueueSettings {
@@ -555,7 +555,7 @@ impl Run {
         }
     }
 
-    fn trim(&mut self, at: u32) {
+    fn trim_outboxes(&mut self, at: u32) {
         for outbox in self.cluster.outboxes(at) {
             let waiting = self.cluster.waiting_parcels(&outbox);
             let stays = |one: &read::Waiting| {
@@ -582,7 +582,7 @@ impl Run {
             self.sendable_relays(usize::MAX)
                 .iter()
                 .for_each(|flight| self.deliver_flight(flight, true));
-            (0..PARTITIONS).for_each(|at| self.trim(at));
+            (0..PARTITIONS).for_each(|at| self.trim_outboxes(at));
         }
     }
 
@@ -602,7 +602,7 @@ impl Run {
 
     /// Creates every queue and removes all length limits. Every relayed message must then arrive,
     /// and all partitions must agree.
-    fn finish(&mut self) {
+    fn drain_and_check(&mut self) {
         for name in NAMES {
             self.step(Step::Partition(name, 0));
             self.step(Step::Change(name, Change::Limit(0)));
@@ -645,6 +645,6 @@ proptest! {
             run.step(Step::Drain);
         }
         steps.into_iter().for_each(|step| run.step(step));
-        run.finish();
+        run.drain_and_check();
     }
 }

@@ -32,7 +32,7 @@ impl Cluster {
     }
 
     /// Opens a producer session in partition `at`. Returns its id and epoch.
-    fn open(&mut self, at: u32) -> (u64, u64) {
+    fn open_producer(&mut self, at: u32) -> (u64, u64) {
         let open = OpenProducer {
             namespace: partition_namespace(at),
             session: "p".into(),
@@ -605,7 +605,7 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
 #[test]
 fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
     let cluster = &mut with_jobs();
-    let (producer, epoch) = cluster.open(0);
+    let (producer, epoch) = cluster.open_producer(0);
     let messages = [
         messages_for(1, "ab"),
         messages_for(0, "c"),
@@ -662,7 +662,7 @@ fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
 #[test]
 fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message() {
     let cluster = &mut with_jobs();
-    let (producer, epoch) = cluster.open(3);
+    let (producer, epoch) = cluster.open_producer(3);
     let command = Transact {
         producer,
         epoch,

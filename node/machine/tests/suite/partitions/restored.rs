@@ -42,7 +42,7 @@ impl Cluster {
         (shown.partitions, shown.queue)
     }
 
-    fn fill(&mut self, at: u32) {
+    fn publish_one_message(&mut self, at: u32) {
         self.ok(
             at,
             publish(
@@ -111,7 +111,7 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
     HEALTHY
         .repeat(3)
         .into_iter()
-        .for_each(|at| cluster.fill(at));
+        .for_each(|at| cluster.publish_one_message(at));
     let settings = cluster.settings(1);
     let backlogs = cluster.backlogs(1);
 
@@ -176,7 +176,9 @@ fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_d
         let backup = cluster.store(0).clone();
         cluster.define(create(lost, 4));
         cluster.define(subscribe("audit"));
-        HEALTHY.into_iter().for_each(|at| cluster.fill(at));
+        HEALTHY
+            .into_iter()
+            .for_each(|at| cluster.publish_one_message(at));
         let backlogs = cluster.backlogs(1);
         let settings = cluster.settings(1);
         cluster.restore_partition_0(backup, 1000);
@@ -240,7 +242,7 @@ fn updating_a_setting_after_a_partition_0_restore_does_not_roll_back_other_setti
         }),
     );
     cluster.define(pause("default", true));
-    (0..3).for_each(|_| cluster.fill(1));
+    (0..3).for_each(|_| cluster.publish_one_message(1));
     assert_eq!(cluster.backlogs(1)["default"], (3, true));
     assert_eq!(
         [0, 1]
@@ -292,7 +294,7 @@ struct Expected {
 }
 
 impl Expected {
-    fn run(&mut self, cluster: &mut Cluster, step: Step) {
+    fn apply_step(&mut self, cluster: &mut Cluster, step: Step) {
         let before = (cluster.backlogs(0), cluster.settings(0));
         let op = match step {
             Step::Subscribe(name) => subscribe(name),
@@ -327,17 +329,17 @@ proptest! {
     ) {
         let cluster = &mut Cluster::with([partitioned(plain("jobs"), 4)]);
         let mut expected = Expected::default();
-        saved.into_iter().for_each(|(step, _)| expected.run(cluster, step));
+        saved.into_iter().for_each(|(step, _)| expected.apply_step(cluster, step));
         for (round, (lost, later)) in (1..).zip(rounds) {
             cluster.drain();
             let backup = cluster.store(0).clone();
-            lost.into_iter().for_each(|(step, _)| expected.run(cluster, step));
+            lost.into_iter().for_each(|(step, _)| expected.apply_step(cluster, step));
             cluster.drain();
-            HEALTHY.into_iter().for_each(|at| cluster.fill(at));
+            HEALTHY.into_iter().for_each(|at| cluster.publish_one_message(at));
             expected.subs.values_mut().for_each(|(backlog, _)| *backlog += 1);
             cluster.restore_partition_0(backup, round * 1000);
             for (step, drains) in later {
-                expected.run(cluster, step);
+                expected.apply_step(cluster, step);
                 if drains {
                     cluster.drain();
                 }

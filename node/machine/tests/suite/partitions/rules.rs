@@ -64,7 +64,7 @@ fn total_order_settings() -> Settings {
     }
 }
 
-fn sub(name: &str) -> CreateSub {
+fn create_sub(name: &str) -> CreateSub {
     CreateSub {
         queue: jobs(),
         name: name.into(),
@@ -149,7 +149,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
         0,
         CreateSub {
             settings: total_order_settings(),
-            ..sub("new")
+            ..create_sub("new")
         },
         "order",
     );
@@ -188,7 +188,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
         0,
         CreateSub {
             start,
-            ..sub("new")
+            ..create_sub("new")
         },
         "start",
     );
@@ -233,7 +233,7 @@ fn partition_count_cannot_be_increased_for_a_queue_with_incompatible_settings() 
             after(
                 CreateSub {
                     settings: total_order_settings(),
-                    ..sub("strict")
+                    ..create_sub("strict")
                 }
                 .into(),
             ),
@@ -342,7 +342,7 @@ fn queue_and_subscription_changes_addressed_to_one_partition_are_rejected() {
             .into(),
             CreateSub {
                 namespace: namespace(),
-                ..sub("new")
+                ..create_sub("new")
             }
             .into(),
             UpdateSub {

@@ -9,7 +9,7 @@ use super::*;
 
 #[test]
 fn name_that_is_deleted_in_any_partition_can_be_used_again() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     for at in [2, 3] {
         let mut again = steps(at, [child(0, 1, "jobs")]);
         again.put.push(Put {
@@ -39,10 +39,13 @@ fn cancel(at: u32, if_delayed: bool) -> Op {
 
 #[test]
 fn waiters_of_other_partitions_do_not_use_the_limits_of_partition_0() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.define(set_limit("parts", 1));
     for at in 1..4 {
-        assert_eq!(cluster.step(0, wait(&at.to_string(), "parts", at)), Kept);
+        assert_eq!(
+            cluster.commit_join(0, wait(&at.to_string(), "parts", at)),
+            Kept
+        );
     }
     cluster.ok(0, transact("", "parts", &messages_for(0, "x")));
     let status = read::current_status(
@@ -55,7 +58,7 @@ fn waiters_of_other_partitions_do_not_use_the_limits_of_partition_0() {
         status.expect("the queue").map(|it| it.message.state),
         Some(read::State::Delayed)
     );
-    assert_eq!(cluster.step(0, signal("1")), Delivered);
+    assert_eq!(cluster.commit_join(0, signal("1")), Delivered);
     cluster.pass_time(TIMEOUT_MS);
     assert_eq!(
         cluster.ready_messages("parts"),
@@ -77,18 +80,18 @@ fn waiter_with_or_without_a_timer_ends_with_a_cancel_a_purge_or_its_queue() {
     ];
     for (at, ending) in endings {
         for (limit, waited_ms) in [(0, 0), (9, 0), (9, TIMEOUT_MS)] {
-            let mut cluster = start();
+            let mut cluster = cluster_with_queues();
             if limit > 0 {
                 cluster.define(set_limit("parts", limit));
             }
-            cluster.step(1, wait("e", "parts", 1));
+            cluster.commit_join(1, wait("e", "parts", 1));
             cluster.ok(at, ending.clone());
             cluster.drain();
             if ending == delete("parts") {
                 cluster.define(partitioned(plain("parts"), 4));
             }
             cluster.pass_time(waited_ms);
-            assert_eq!(cluster.step(0, signal("e")), Late, "{ending:?}");
+            assert_eq!(cluster.commit_join(0, signal("e")), Late, "{ending:?}");
             assert!(cluster.ready_messages("parts").is_empty(), "{ending:?}");
         }
     }
@@ -96,7 +99,7 @@ fn waiter_with_or_without_a_timer_ends_with_a_cancel_a_purge_or_its_queue() {
 
 #[test]
 fn signals_and_timeouts_need_no_quota() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.ok(
         0,
         steps(
@@ -121,7 +124,7 @@ fn signals_and_timeouts_need_no_quota() {
         },
     );
     assert_eq!(
-        ["a", "b"].map(|name| cluster.step(0, signal(name))),
+        ["a", "b"].map(|name| cluster.commit_join(0, signal(name))),
         [Delivered; 2]
     );
     cluster.pass_time(TIMEOUT_MS);
@@ -131,8 +134,8 @@ fn signals_and_timeouts_need_no_quota() {
 #[test]
 fn children_of_a_begun_fan_in_need_no_quota() {
     for last in [0, 2] {
-        let mut cluster = start();
-        cluster.step(0, child(0, 2, "jobs"));
+        let mut cluster = cluster_with_queues();
+        cluster.commit_join(0, child(0, 2, "jobs"));
         for (at, name) in [(0, "default"), (1, "default@1"), (2, "default@2")] {
             let quotas = Some(Quotas {
                 bytes: 1,
@@ -147,7 +150,7 @@ fn children_of_a_begun_fan_in_need_no_quota() {
                 },
             );
         }
-        cluster.step(last, child(1, 2, "parts"));
+        cluster.commit_join(last, child(1, 2, "parts"));
         assert_eq!(cluster.ready_messages("parts"), ["1 d -"]);
     }
 }
@@ -155,7 +158,7 @@ fn children_of_a_begun_fan_in_need_no_quota() {
 #[test]
 fn new_names_cannot_fill_another_partition_beyond_its_reserve() {
     const BODY_BYTES: u64 = 40_000;
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     let quotas = Some(Quotas {
         bytes: 1,
         ..Quotas::default()
@@ -175,7 +178,7 @@ fn new_names_cannot_fill_another_partition_beyond_its_reserve() {
     let fitting = JOINS_RESERVE_BYTES / BODY_BYTES + 1;
     for nth in 0..fitting + 2 {
         let key = format!("fan-in/{nth}");
-        cluster.step(
+        cluster.commit_join(
             0,
             Join {
                 key,
@@ -200,7 +203,7 @@ fn new_names_cannot_fill_another_partition_beyond_its_reserve() {
 
 #[test]
 fn client_needs_quota_to_reopen_a_fan_in() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     let record = |of| {
         put(
             0,
@@ -222,7 +225,7 @@ fn client_needs_quota_to_reopen_a_fan_in() {
         },
     );
     cluster.ok(0, record(1));
-    assert_eq!(cluster.step(0, child(0, 1, "jobs")), Delivered);
+    assert_eq!(cluster.commit_join(0, child(0, 1, "jobs")), Delivered);
     assert_eq!(
         cluster.run(0, record(1)),
         Err(Refusal::QuotaReached {
@@ -234,7 +237,7 @@ fn client_needs_quota_to_reopen_a_fan_in() {
 
 #[test]
 fn no_child_of_an_open_fan_in_is_relayed_for_a_missing_queue() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     let fits = |cluster: &Cluster| {
         read::check_join(
             cluster.store(0),
@@ -244,17 +247,17 @@ fn no_child_of_an_open_fan_in_is_relayed_for_a_missing_queue() {
         .is_ok()
     };
     assert!(!fits(&cluster));
-    cluster.step(0, child(1, 3, "jobs"));
+    cluster.commit_join(0, child(1, 3, "jobs"));
     assert!(!fits(&cluster));
     [0, 2]
         .into_iter()
-        .for_each(|index| _ = cluster.step(0, child(index, 3, "jobs")));
+        .for_each(|index| _ = cluster.commit_join(0, child(index, 3, "jobs")));
     assert!(fits(&cluster), "a duplicate publishes nothing");
 }
 
 #[test]
 fn search_for_steps_in_transit_leaves_out_other_outboxes() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.ok(
         1,
         transact(&partition_namespace(1), "parts", &messages_for(2, "m")),
@@ -271,7 +274,7 @@ fn search_for_steps_in_transit_leaves_out_other_outboxes() {
 #[test]
 fn next_waiter_of_a_name_is_no_duplicate_of_the_unfinished_one() {
     for at in [0, 1] {
-        let mut cluster = start();
+        let mut cluster = cluster_with_queues();
         for is_signalled in [true, true, false] {
             let mut again = steps(at, [wait("e", "parts", at)]);
             again.put.push(Put {
@@ -281,7 +284,7 @@ fn next_waiter_of_a_name_is_no_duplicate_of_the_unfinished_one() {
             });
             cluster.ok(at, again);
             cluster.drain();
-            assert!(!is_signalled || cluster.step(0, signal("e")) == Delivered);
+            assert!(!is_signalled || cluster.commit_join(0, signal("e")) == Delivered);
         }
         cluster.pass_time(TIMEOUT_MS);
         assert_eq!(
@@ -293,7 +296,7 @@ fn next_waiter_of_a_name_is_no_duplicate_of_the_unfinished_one() {
 
 #[test]
 fn full_queue_gets_only_a_share_of_the_outbox_for_steps() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.ok(0, transact("", "jobs", &messages_for(0, "x")));
     cluster.ok(0, set_limit("jobs", 1));
     let message = Message {
@@ -302,7 +305,7 @@ fn full_queue_gets_only_a_share_of_the_outbox_for_steps() {
     }
     .encode_to_vec()
     .into();
-    cluster.step(
+    cluster.commit_join(
         1,
         Join {
             key: "fan-in/large".into(),
@@ -324,11 +327,11 @@ fn full_queue_gets_only_a_share_of_the_outbox_for_steps() {
 #[test]
 fn waiter_whose_key_is_deleted_times_out_in_its_own_partition() {
     for (at, is_limited) in [(0, false), (1, true)] {
-        let mut cluster = start();
+        let mut cluster = cluster_with_queues();
         if is_limited {
             cluster.define(set_limit("parts", 9));
         }
-        cluster.step(at, wait("e", "parts", 1));
+        cluster.commit_join(at, wait("e", "parts", 1));
         cluster.ok(at, deletion(at, "event/e"));
         cluster.drain();
         assert!(cluster.ready_messages("parts").is_empty());
@@ -339,8 +342,8 @@ fn waiter_whose_key_is_deleted_times_out_in_its_own_partition() {
 
 #[test]
 fn signal_finds_its_timer_although_the_previous_message_arrives_after_that() {
-    let mut cluster = start();
-    cluster.step(0, wait("e", "parts", 0));
+    let mut cluster = cluster_with_queues();
+    cluster.commit_join(0, wait("e", "parts", 0));
     cluster.ok(1, steps(1, [signal("e")]));
     cluster.ok(
         1,
@@ -350,12 +353,12 @@ fn signal_finds_its_timer_although_the_previous_message_arrives_after_that() {
         },
     );
     cluster.drain();
-    assert_eq!(cluster.step(0, signal("e")), Delivered);
+    assert_eq!(cluster.commit_join(0, signal("e")), Delivered);
 }
 
 #[test]
 fn copy_of_a_waiter_that_a_client_publishes_is_deduplicated() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.ok(0, steps(0, [signal("e"), wait("e", "jobs", 0)]));
     let woken = cluster.messages(0, "jobs");
     cluster.ok(0, transact("", "jobs", &woken));
@@ -364,7 +367,7 @@ fn copy_of_a_waiter_that_a_client_publishes_is_deduplicated() {
 
 #[test]
 fn limit_that_is_added_later_does_not_count_the_waiters_of_other_partitions() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     let names = Vec::from_iter((0..=TIMERS_WITHDRAWN_MAX).map(|name| name.to_string()));
     for some in names.chunks(32) {
         cluster.ok(0, steps(0, some.iter().map(|name| wait(name, "parts", 1))));
@@ -375,13 +378,13 @@ fn limit_that_is_added_later_does_not_count_the_waiters_of_other_partitions() {
     );
     cluster.define(set_limit("parts", 1));
     cluster.ok(0, transact("", "parts", &messages_for(0, "x")));
-    assert_eq!(cluster.step(0, signal("7")), Delivered);
+    assert_eq!(cluster.commit_join(0, signal("7")), Delivered);
     assert_eq!(cluster.ready_messages("parts"), ["0 x -", "1 w 1"]);
 }
 
 #[test]
 fn waiter_without_a_timer_can_be_rescheduled() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.define(set_limit("parts", 9));
     cluster.ok(
         0,
@@ -413,8 +416,8 @@ fn waiter_without_a_timer_can_be_rescheduled() {
 #[test]
 fn signal_wakes_its_waiter_although_its_transaction_deletes_the_name() {
     for at in [0, 2] {
-        let mut cluster = start();
-        cluster.step(0, wait("e", "parts", 1));
+        let mut cluster = cluster_with_queues();
+        cluster.commit_join(0, wait("e", "parts", 1));
         cluster.ok(
             at,
             Transact {
@@ -429,7 +432,7 @@ fn signal_wakes_its_waiter_although_its_transaction_deletes_the_name() {
 
 #[test]
 fn wait_and_signal_commit_together_in_an_entry_whose_work_budget_is_used_up() {
-    let mut store = start().store(0).clone();
+    let mut store = cluster_with_queues().store(0).clone();
     let command = Op::from(steps(0, [wait("e", "jobs", 0), signal("e")]));
     let entry = Batch::new(
         read::now_ms(&store).expect("the time"),
@@ -448,7 +451,7 @@ fn wait_and_signal_commit_together_in_an_entry_whose_work_budget_is_used_up() {
 #[test]
 fn deletion_beside_a_step_spares_an_open_name_and_frees_an_ended_one() {
     for at in [0, 2] {
-        let mut cluster = start();
+        let mut cluster = cluster_with_queues();
         cluster.ok(
             0,
             steps(0, [child(0, 2, "jobs"), signal("e"), wait("e", "parts", 1)]),
@@ -470,22 +473,22 @@ fn deletion_beside_a_step_spares_an_open_name_and_frees_an_ended_one() {
         cluster.drain();
         assert_eq!(cluster.ready_messages("jobs"), ["0 d -"]);
         assert_eq!(
-            cluster.step(0, child(0, 2, "jobs")),
+            cluster.commit_join(0, child(0, 2, "jobs")),
             Kept,
             "the last child has freed the name"
         );
-        assert_eq!(cluster.step(0, wait("e", "parts", 1)), Delivered);
+        assert_eq!(cluster.commit_join(0, wait("e", "parts", 1)), Delivered);
     }
 }
 
 #[test]
 fn waiters_that_fill_their_queue_do_not_keep_signals_out() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.ok(0, steps(0, [wait("a", "jobs", 0), wait("b", "jobs", 0)]));
     cluster.ok(0, set_limit("jobs", 1));
-    cluster.step(1, wait("relayed", "jobs", 0));
+    cluster.commit_join(1, wait("relayed", "jobs", 0));
     assert_eq!(
-        ["a", "b", "relayed"].map(|name| cluster.step(0, signal(name))),
+        ["a", "b", "relayed"].map(|name| cluster.commit_join(0, signal(name))),
         [Delivered; 3]
     );
     assert_eq!(cluster.ready_messages("jobs").len(), 2);
@@ -495,8 +498,8 @@ fn waiters_that_fill_their_queue_do_not_keep_signals_out() {
 
 #[test]
 fn rescheduled_waiter_keeps_its_record() {
-    let mut cluster = start();
-    cluster.step(0, wait("e", "jobs", 0));
+    let mut cluster = cluster_with_queues();
+    cluster.commit_join(0, wait("e", "jobs", 0));
     let deliver_at_ms = read::now_ms(cluster.store(0)).expect("the time") + 3 * KEPT_MS;
     cluster.ok(
         0,
@@ -508,12 +511,12 @@ fn rescheduled_waiter_keeps_its_record() {
         },
     );
     cluster.pass_time(2 * KEPT_MS);
-    assert_eq!(cluster.step(0, signal("e")), Delivered);
+    assert_eq!(cluster.commit_join(0, signal("e")), Delivered);
 }
 
 #[test]
 fn step_in_transit_is_found_behind_any_number_of_newer_ones() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     cluster.ok(1, steps(1, [signal("first")]));
     for round in 0..10 {
         cluster.ok(
@@ -536,8 +539,8 @@ fn step_in_transit_is_found_behind_any_number_of_newer_ones() {
 
 #[test]
 fn late_children_that_delete_their_name_do_not_complete_it() {
-    let mut cluster = start();
-    cluster.step(0, timeout(2, "jobs"));
+    let mut cluster = cluster_with_queues();
+    cluster.commit_join(0, timeout(2, "jobs"));
     cluster.pass_time(TIMEOUT_MS);
     for index in 0..2 {
         cluster.ok(

@@ -209,7 +209,7 @@ pub fn any_step(queues: &'static [&'static str]) -> impl Strategy<Value = Join> 
         )
 }
 
-fn start() -> Cluster {
+fn cluster_with_queues() -> Cluster {
     Cluster::modelled().with_definitions([plain("jobs").into(), partitioned(plain("parts"), 4)])
 }
 
@@ -217,7 +217,7 @@ impl Cluster {
     /// Commits one change to a fan-in or event in partition `at`, and delivers all resulting
     /// traffic between partitions.
     #[track_caller]
-    fn step(&mut self, at: u32, join: Join) -> JoinOutcome {
+    fn commit_join(&mut self, at: u32, join: Join) -> JoinOutcome {
         let Reply::Transacted(done) = self.ok(at, steps(at, [join])) else {
             panic!("a transaction's reply")
         };
@@ -257,7 +257,7 @@ impl Cluster {
         found
     }
 
-    fn obstacle(&self, queue: &str) -> Option<Obstacle> {
+    fn join_obstacle(&self, queue: &str) -> Option<Obstacle> {
         let (all, _) = read::explain(self.store(0), &partition_namespace(0), queue, "")
             .expect("the queue exists");
         all.into_iter()
@@ -267,10 +267,10 @@ impl Cluster {
 
 #[test]
 fn fan_in_counts_the_children_of_all_partitions_and_publishes_once() {
-    let mut cluster = start();
-    assert_eq!(cluster.step(0, child(0, 3, "parts")), Kept);
-    assert_eq!(cluster.step(3, child(2, 3, "parts")), Relayed);
-    assert_eq!(cluster.step(0, child(2, 3, "parts")), Duplicate);
+    let mut cluster = cluster_with_queues();
+    assert_eq!(cluster.commit_join(0, child(0, 3, "parts")), Kept);
+    assert_eq!(cluster.commit_join(3, child(2, 3, "parts")), Relayed);
+    assert_eq!(cluster.commit_join(0, child(2, 3, "parts")), Duplicate);
     let open = Obstacle::FanIn {
         name: "f".into(),
         done: 2,
@@ -278,28 +278,28 @@ fn fan_in_counts_the_children_of_all_partitions_and_publishes_once() {
         missing: vec![1],
         until_ms: 0,
     };
-    assert_eq!(cluster.obstacle("parts"), Some(open));
-    assert_eq!(cluster.obstacle("jobs"), None);
+    assert_eq!(cluster.join_obstacle("parts"), Some(open));
+    assert_eq!(cluster.join_obstacle("jobs"), None);
     for at in [2, 1] {
-        cluster.step(at, child(1, 3, "parts"));
+        cluster.commit_join(at, child(1, 3, "parts"));
     }
     assert_eq!(cluster.ready_messages("parts"), ["1 d -"]);
-    assert_eq!(cluster.obstacle("parts"), None);
+    assert_eq!(cluster.join_obstacle("parts"), None);
     cluster.pass_time(KEPT_MS);
     assert!((0..4).all(|at| !cluster.has_rows(at, &[Table::Kv])));
 }
 
 #[test]
 fn incomplete_fan_in_times_out_once_and_later_children_are_late() {
-    let mut cluster = start();
-    assert_eq!(cluster.step(0, timeout(3, "parts")), Kept);
-    assert_eq!(cluster.step(0, timeout(3, "jobs")), Duplicate);
-    cluster.step(3, child(1, 3, "jobs"));
+    let mut cluster = cluster_with_queues();
+    assert_eq!(cluster.commit_join(0, timeout(3, "parts")), Kept);
+    assert_eq!(cluster.commit_join(0, timeout(3, "jobs")), Duplicate);
+    cluster.commit_join(3, child(1, 3, "jobs"));
     cluster.pass_time(TIMEOUT_MS - 1);
     assert_eq!(cluster.ready_messages("parts"), [""; 0]);
     cluster.pass_time(1);
     assert_eq!(
-        [0, 2].map(|index| cluster.step(0, child(index, 3, "jobs"))),
+        [0, 2].map(|index| cluster.commit_join(0, child(index, 3, "jobs"))),
         [Late, Late]
     );
     assert_eq!(
@@ -321,8 +321,8 @@ fn fan_in_that_completes_or_is_deleted_does_not_time_out() {
         ..Transact::default()
     };
     for end in [steps(0, [child(0, 1, "parts")]), deletion] {
-        let mut cluster = start();
-        cluster.step(1, timeout(1, "jobs"));
+        let mut cluster = cluster_with_queues();
+        cluster.commit_join(1, timeout(1, "jobs"));
         cluster.ok(0, end);
         cluster.pass_time(TIMEOUT_MS);
         assert_eq!(cluster.ready_messages("jobs"), [""; 0]);
@@ -333,7 +333,7 @@ fn fan_in_that_completes_or_is_deleted_does_not_time_out() {
 fn signal_reaches_its_waiter_between_any_partitions_in_either_order() {
     for (waits_at, signals_at, target) in [(0, 0, 0), (0, 0, 3), (1, 0, 1), (1, 3, 2), (0, 2, 0)] {
         for is_early in [false, true] {
-            let mut cluster = start();
+            let mut cluster = cluster_with_queues();
             let mut both = [
                 (waits_at, wait("e", "parts", target)),
                 (signals_at, signal("e")),
@@ -341,11 +341,11 @@ fn signal_reaches_its_waiter_between_any_partitions_in_either_order() {
             both.rotate_left(usize::from(is_early));
             for ((at, join), local) in both.into_iter().zip([Kept, Delivered]) {
                 assert_eq!(
-                    cluster.step(at, join),
+                    cluster.commit_join(at, join),
                     if at == 0 { local } else { Relayed }
                 );
             }
-            assert_eq!(cluster.step(0, signal("e")), Duplicate);
+            assert_eq!(cluster.commit_join(0, signal("e")), Duplicate);
             cluster.pass_time(2 * TIMEOUT_MS);
             assert_eq!(cluster.ready_messages("parts"), [format!("{target} w 1")]);
         }
@@ -355,8 +355,8 @@ fn signal_reaches_its_waiter_between_any_partitions_in_either_order() {
 #[test]
 fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
     for target in [0, 3] {
-        let mut cluster = start();
-        cluster.step(1, wait("e", "parts", target));
+        let mut cluster = cluster_with_queues();
+        cluster.commit_join(1, wait("e", "parts", target));
         assert_eq!(
             read::stat(cluster.store(0), &partition_namespace(0), "parts", "")
                 .expect("it exists")
@@ -364,7 +364,10 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
             1
         );
         cluster.pass_time(TIMEOUT_MS);
-        assert_eq!([0, 0].map(|at| cluster.step(at, signal("e"))), [Late, Late]);
+        assert_eq!(
+            [0, 0].map(|at| cluster.commit_join(at, signal("e"))),
+            [Late, Late]
+        );
         cluster.pass_time(TIMEOUT_MS);
         assert_eq!(
             cluster.ready_messages("parts"),
@@ -375,8 +378,8 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
 
 #[test]
 fn timer_for_another_partition_can_be_purged_or_rescheduled() {
-    let mut cluster = start();
-    cluster.step(0, wait("purged", "parts", 3));
+    let mut cluster = cluster_with_queues();
+    cluster.commit_join(0, wait("purged", "parts", 3));
     cluster.ok(
         0,
         Purge {
@@ -385,8 +388,8 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
         },
     );
     cluster.pass_time(0);
-    assert_eq!(cluster.step(0, signal("purged")), Late);
-    cluster.step(0, wait("moved", "parts", 3));
+    assert_eq!(cluster.commit_join(0, signal("purged")), Late);
+    cluster.commit_join(0, wait("moved", "parts", 3));
     let deliver_at_ms = cluster.world(0).clock_ms + 10;
     let id = "event/moved".into();
     cluster.ok(
@@ -408,7 +411,7 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
 #[test]
 fn relayed_steps_for_a_full_or_missing_queue_wait_and_delay_no_others() {
     for obstruct in [set_limit("jobs", 1), delete("jobs")] {
-        let mut cluster = start();
+        let mut cluster = cluster_with_queues();
         cluster.ok(0, transact("", "jobs", &messages_for(0, "x")));
         cluster.ok(0, obstruct);
         let stuck = [
@@ -418,8 +421,8 @@ fn relayed_steps_for_a_full_or_missing_queue_wait_and_delay_no_others() {
             wait("not", "jobs", 0),
         ];
         cluster.ok(3, steps(3, stuck));
-        cluster.step(3, wait("e", "parts", 1));
-        cluster.step(3, signal("e"));
+        cluster.commit_join(3, wait("e", "parts", 1));
+        cluster.commit_join(3, signal("e"));
         assert_eq!(cluster.ready_messages("parts"), ["1 w 1"]);
         cluster.pass_time(TIMEOUT_MS);
         drop(cluster.run(0, delete("jobs")));
@@ -433,20 +436,20 @@ fn relayed_steps_for_a_full_or_missing_queue_wait_and_delay_no_others() {
 
 #[test]
 fn step_that_does_not_fit_is_refused_at_home_and_listed_if_it_was_relayed() {
-    let mut cluster = start();
-    cluster.step(0, child(0, 2, "parts"));
-    cluster.step(0, wait("e", "parts", 0));
+    let mut cluster = cluster_with_queues();
+    cluster.commit_join(0, child(0, 2, "parts"));
+    cluster.commit_join(0, wait("e", "parts", 0));
     for join in [child(1, 3, "jobs"), wait("e", "jobs", 0)] {
         let refused = cluster.run(0, steps(0, [join.clone()]));
         assert_matches!(refused, Err(Refusal::Invalid { field: "step", .. }));
         assert!(read::check_join(cluster.store(0), "", &join).is_err());
-        assert_eq!(cluster.step(3, join), Relayed);
+        assert_eq!(cluster.commit_join(3, join), Relayed);
     }
     assert_matches!(
-        cluster.obstacle("jobs"),
+        cluster.join_obstacle("jobs"),
         Some(Obstacle::StepRejected { steps: 2, .. })
     );
-    cluster.step(0, signal("e"));
+    cluster.commit_join(0, signal("e"));
     cluster.pass_time(TIMEOUT_MS);
     assert_eq!(cluster.ready_messages("parts"), ["0 w 1"]);
     let [surplus] = &cluster.ready_messages("jobs")[..] else {
@@ -457,9 +460,9 @@ fn step_that_does_not_fit_is_refused_at_home_and_listed_if_it_was_relayed() {
 
 #[test]
 fn only_a_new_name_needs_quota() {
-    let mut cluster = start();
-    cluster.step(0, child(0, 2, "jobs"));
-    cluster.step(0, wait("e", "jobs", 0));
+    let mut cluster = cluster_with_queues();
+    cluster.commit_join(0, child(0, 2, "jobs"));
+    cluster.commit_join(0, wait("e", "jobs", 0));
     let quotas = Some(Quotas {
         keys: 1,
         ..Quotas::default()
@@ -479,11 +482,14 @@ fn only_a_new_name_needs_quota() {
     assert_eq!(cluster.run(0, steps(0, [signal("new")])), Err(refusal));
     assert!(read::check_join(cluster.store(0), "", &signal("new")).is_err());
     assert_eq!(
-        [child(1, 2, "jobs"), signal("e")].map(|join| cluster.step(0, join)),
+        [child(1, 2, "jobs"), signal("e")].map(|join| cluster.commit_join(0, join)),
         [Delivered, Delivered]
     );
-    cluster.step(3, signal("confirmed"));
-    assert_eq!(cluster.step(0, wait("confirmed", "jobs", 0)), Delivered);
+    cluster.commit_join(3, signal("confirmed"));
+    assert_eq!(
+        cluster.commit_join(0, wait("confirmed", "jobs", 0)),
+        Delivered
+    );
 }
 
 fn waiting_record(queue: &str, message: &Message, due_ms: u64) -> String {
@@ -494,7 +500,7 @@ fn waiting_record(queue: &str, message: &Message, due_ms: u64) -> String {
 #[test]
 fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
     for from in [0, 1, 3] {
-        let mut cluster = start();
+        let mut cluster = cluster_with_queues();
         let timer = Message {
             id: "event/e".into(),
             delay_ms: TIMEOUT_MS,
@@ -530,7 +536,7 @@ fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
                 Some(Some(3))
             );
             let home = if from == 3 { 0 } else { 3 };
-            cluster.step(from, Join { home, ..join });
+            cluster.commit_join(from, Join { home, ..join });
         }
         assert_eq!(
             [
@@ -545,7 +551,7 @@ fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
 
 #[test]
 fn record_that_a_client_wrote_publishes_nothing_of_its_own() {
-    let mut cluster = start();
+    let mut cluster = cluster_with_queues();
     let forged = waiting_record("jobs", &message("x", 0), 1);
     cluster.ok(0, put(0, "event/a", format!(r#"{{"waiting":{forged}}}"#)));
     cluster.ok(
@@ -557,7 +563,7 @@ fn record_that_a_client_wrote_publishes_nothing_of_its_own() {
         ),
     );
     cluster.pass_time(TIMEOUT_MS);
-    assert_eq!(cluster.step(0, signal("a")), Late);
+    assert_eq!(cluster.commit_join(0, signal("a")), Late);
     assert!(cluster.run(0, steps(0, [signal("b")])).is_err());
     assert_eq!(cluster.ready_messages("jobs"), [""; 0]);
 }

@@ -10,7 +10,9 @@ use quorate_machine::tables::Table;
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RECORD_ENTRIES_MAX};
 
 use super::super::{Cluster, plain, publish};
-use super::{FLOW, address, entry, input, record_transaction, send, with_step, worker, workflow};
+use super::{
+    FLOW, address, attach_worker, entry, input, record_transaction, send, with_step, workflow,
+};
 use crate::bounded_ops::ROWS_MAX;
 use crate::common::World;
 
@@ -22,9 +24,9 @@ fn cluster() -> Cluster {
     let mut cluster = Cluster::of(world).with_definitions([
         workflow(FLOW).into(),
         plain("bank").into(),
-        worker(0, FLOW, 1).into(),
+        attach_worker(0, FLOW, 1).into(),
     ]);
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     cluster
 }
 
@@ -47,7 +49,7 @@ fn long_journal_is_deleted_in_bounded_steps_and_appending_costs_the_same_through
     for _ in 0..100 {
         let record = Record {
             entries: vec![entry(EntryKind::StepDone, "step"); RECORD_ENTRIES_MAX],
-            ..cluster.record("a", Then::Continue)
+            ..cluster.journal_update("a", Then::Continue)
         };
         cluster.ok(0, record_transaction(0, record));
         costs.push(cluster.world(0).rows());
@@ -64,7 +66,7 @@ fn long_journal_is_deleted_in_bounded_steps_and_appending_costs_the_same_through
 fn purge_of_many_steps_reports_each_of_them_in_bounded_steps() {
     let mut cluster = cluster();
     for batch in 0..50 {
-        let record = record_transaction(0, cluster.record("a", Then::Continue));
+        let record = record_transaction(0, cluster.journal_update("a", Then::Continue));
         let steps = (0..TRANSACTION_PARTS_MAX).map(|nth| input(&format!("{batch}.{nth}"), ""));
         cluster.ok(
             0,

@@ -30,7 +30,7 @@ fn workflow(name: &str) -> CreateQueue {
     }
 }
 
-fn worker(at: u32, name: &str, credit: u32) -> Attach {
+fn attach_worker(at: u32, name: &str, credit: u32) -> Attach {
     Attach {
         executes_runs: true,
         session: format!("{name:16}").into(),
@@ -113,11 +113,11 @@ fn record_transaction(at: u32, record: Record) -> Transact {
 impl Cluster {
     /// Creates a cluster with the unpartitioned workflow [`FLOW`] and a worker for it.
     fn with_workflow(create: CreateQueue) -> Self {
-        Self::modelled().with_definitions([create.into(), worker(0, FLOW, 10).into()])
+        Self::modelled().with_definitions([create.into(), attach_worker(0, FLOW, 10).into()])
     }
 
     #[track_caller]
-    fn start(&mut self, id: &str, key: &str) -> bool {
+    fn start_run(&mut self, id: &str, key: &str) -> bool {
         match self.ok(0, publish("", FLOW, &[input(id, key)])) {
             Reply::Published { positions } => !positions[0].duplicate,
             other => panic!("{other:?}"),
@@ -177,13 +177,13 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn record(&self, id: &str, then: Then) -> Record {
+    fn journal_update(&self, id: &str, then: Then) -> Record {
         self.journal_update_for(0, FLOW, id, then)
     }
 
     #[track_caller]
     fn commit_record(&mut self, id: &str, then: Then) {
-        self.ok(0, record_transaction(0, self.record(id, then)));
+        self.ok(0, record_transaction(0, self.journal_update(id, then)));
     }
 
     fn send(&mut self, kind: AddressKind, id: &str) -> Outcome {
@@ -228,7 +228,7 @@ pub fn sample_ops(first: u64) -> Vec<Op> {
     vec![
         workflow(FLOW).into(),
         publish("", FLOW, &[input("a", "anna"), input("b", "bob")]).into(),
-        worker(0, FLOW, 2).into(),
+        attach_worker(0, FLOW, 2).into(),
         send(0, 0, signal).into(),
         with_step(suspend, "jobs", input("step", "")).into(),
         send(0, 0, address(AddressKind::Cancel, "b")).into(),

@@ -12,8 +12,8 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 use super::super::{Cluster, partition_namespace, partitioned, publish, transact};
 use super::steps::cluster_over_byte_quota;
 use super::{
-    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker,
-    workflow,
+    FLOW, address, attach_worker, in_partition, input, record_transaction, send, with_message,
+    with_step, workflow,
 };
 
 impl Cluster {
@@ -99,7 +99,7 @@ fn cancel_overtakes_a_signal_that_waits_at_the_quota() {
 fn child_overtakes_and_shares_a_sequence_only_with_starts_of_its_key() {
     let (mut cluster, outbox) = cluster_with_blocked_start();
     cluster.define(partitioned(workflow("parent"), 2));
-    cluster.ok(1, worker(1, "parent", 1));
+    cluster.ok(1, attach_worker(1, "parent", 1));
     let parent = Message {
         partition: Some(1),
         ..input("p", "")

@@ -18,8 +18,8 @@ use quorate_terms::workflows::implicit_id;
 use super::super::{Cluster, PARTITIONS, partition_namespace, partitioned, plain, publish};
 use super::steps::ack_with_result;
 use super::{
-    address, entry, in_partition, input, record_transaction, with_message, with_step, worker,
-    workflow,
+    address, attach_worker, entry, in_partition, input, record_transaction, with_message,
+    with_step, workflow,
 };
 use crate::outbox::delete;
 
@@ -268,7 +268,7 @@ fn attach(cluster: &mut Cluster, at: u32, queue: &str, credit: u32) {
             at,
             Attach {
                 executes_runs,
-                ..worker(at, queue, credit)
+                ..attach_worker(at, queue, credit)
             },
         );
     }
@@ -362,7 +362,7 @@ fn apply_operation(
     let _ = cluster.run(at, op);
 }
 
-fn overtake(cluster: &mut Cluster, is_answered: bool) {
+fn relay_out_of_order(cluster: &mut Cluster, is_answered: bool) {
     let all = Vec::from_iter((0..PARTITIONS).flat_map(|at| cluster.outboxes(at)));
     for outbox in all.iter().filter(|it| WORKFLOWS.contains(&&*it.queue)) {
         let mut overtaken = 0;
@@ -381,7 +381,7 @@ fn overtake(cluster: &mut Cluster, is_answered: bool) {
     }
 }
 
-fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
+fn apply_step(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
     let (at, op): (u32, Op) = match step {
         Step::Start(at, name, input) => {
             (at, publish(&partition_namespace(at), name, &[input]).into())
@@ -468,7 +468,7 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
             return None;
         }
         Step::Overtake(is_answered) => {
-            overtake(cluster, is_answered);
+            relay_out_of_order(cluster, is_answered);
             return None;
         }
         Step::Drain => {
@@ -479,14 +479,14 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
     cluster.run(at, op).ok().map(drop)
 }
 
-fn run(partitions: [u32; 4], steps: Vec<Step>) {
+fn run_history(partitions: [u32; 4], steps: Vec<Step>) {
     let mut cluster = Cluster::modelled().with_definitions([plain("unread").into()]);
     for (name, partitions) in QUEUES.into_iter().zip(partitions) {
         cluster.define(create(name, WORKFLOWS.contains(&name), partitions));
         (0..partitions.max(1)).for_each(|at| attach(&mut cluster, at, name, 2));
     }
     for step in steps {
-        apply(&mut cluster, step, partitions[0]);
+        apply_step(&mut cluster, step, partitions[0]);
         for world in &cluster.0 {
             let (applied, naive) = world
                 .last
@@ -521,6 +521,6 @@ proptest! {
         partitions in prop::array::uniform4(select(&[0, 0, 2, 4][..])),
         steps in collection::vec(step(), 0..100),
     ) {
-        run(partitions, steps);
+        run_history(partitions, steps);
     }
 }

@@ -20,7 +20,7 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, attach, partitioned, plain, publish, raise_partition_count};
 use super::{
-    FLOW, address, entry, input, record_transaction, send, with_message, worker, workflow,
+    FLOW, address, attach_worker, entry, input, record_transaction, send, with_message, workflow,
 };
 use crate::common::World;
 
@@ -47,24 +47,24 @@ fn invalid_field(outcome: Outcome) -> &'static str {
 #[test]
 fn id_starts_one_run_until_the_finished_run_expires() {
     let mut cluster = cluster();
-    assert!(cluster.start("a", ""));
-    assert!(!cluster.start("a", ""));
+    assert!(cluster.start_run("a", ""));
+    assert!(!cluster.start_run("a", ""));
     cluster.commit_record("a", Then::Complete);
     cluster.wait(KEEP_RUNS_MS_DEFAULT - 1);
-    assert!(!cluster.start("a", ""));
+    assert!(!cluster.start_run("a", ""));
     cluster.wait(1);
     assert!(!cluster.has_rows(0, &TABLES));
-    assert!(cluster.start("a", ""));
+    assert!(cluster.start_run("a", ""));
 }
 
 #[test]
 fn suspended_or_parked_run_holds_its_key_but_no_other() {
     for then in [Then::Suspend, Then::Park] {
         let mut cluster = cluster();
-        cluster.start("first", "anna");
-        cluster.start("second", "anna");
+        cluster.start_run("first", "anna");
+        cluster.start_run("second", "anna");
         cluster.commit_record("first", then);
-        cluster.start("other", "bob");
+        cluster.start_run("other", "bob");
         cluster.wait(10_000);
         assert_eq!(cluster.state("other"), RunState::Running);
         let second = cluster.details(0, FLOW, "second");
@@ -84,7 +84,7 @@ fn suspended_or_parked_run_holds_its_key_but_no_other() {
 #[test]
 fn record_needs_the_current_lease_and_commits_once_with_its_writes() {
     let mut cluster = cluster();
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let step = |cluster: &Cluster, value: &'static str| Transact {
         put: vec![Put {
             key: "paid".into(),
@@ -95,7 +95,7 @@ fn record_needs_the_current_lease_and_commits_once_with_its_writes() {
             0,
             Record {
                 entries: vec![entry(StepDone, "book#1")],
-                ..cluster.record("a", Then::Continue)
+                ..cluster.journal_update("a", Then::Continue)
             },
         )
     };
@@ -117,8 +117,8 @@ fn run_does_not_suspend_or_park_past_an_entry_that_it_has_not_seen() {
         (Then::Park, AddressKind::Cancel),
     ] {
         let mut cluster = cluster();
-        cluster.start("a", "");
-        let record = cluster.record("a", then);
+        cluster.start_run("a", "");
+        let record = cluster.journal_update("a", then);
         cluster.send(kind, "a").expect("it exists");
         cluster.ok(0, record_transaction(0, record));
         assert_eq!(cluster.state("a"), RunState::Running);
@@ -129,8 +129,8 @@ fn run_does_not_suspend_or_park_past_an_entry_that_it_has_not_seen() {
 fn run_does_not_complete_or_fail_its_attempt_past_a_cancel_that_it_has_not_seen() {
     for then in [Then::Complete, Then::Restart, Then::Retry] {
         let mut cluster = cluster();
-        cluster.start("a", "");
-        let record = cluster.record("a", then);
+        cluster.start_run("a", "");
+        let record = cluster.journal_update("a", then);
         cluster
             .send(AddressKind::Cancel, "a")
             .expect("it is unfinished");
@@ -143,11 +143,11 @@ fn run_does_not_complete_or_fail_its_attempt_past_a_cancel_that_it_has_not_seen(
 #[test]
 fn suspended_run_wakes_at_its_time_or_for_a_signal() {
     let mut cluster = cluster();
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let until_ms = cluster.world(0).clock_ms + 86_400_000;
     let record = Record {
         until_ms,
-        ..cluster.record("a", Then::Suspend)
+        ..cluster.journal_update("a", Then::Suspend)
     };
     cluster.ok(0, record_transaction(0, record));
     cluster.wait(86_400_000 - 1);
@@ -165,7 +165,7 @@ fn signal_is_refused_for_an_unknown_finished_or_full_run_and_its_id_deduplicates
     let mut cluster = Cluster::with_workflow(create);
     let refusal = cluster.send(AddressKind::Signal, "a");
     assert_matches!(refusal, Err(Refusal::UnknownRun { .. }));
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let once = Address {
         id: "once".into(),
         ..address(AddressKind::Signal, "a")
@@ -187,7 +187,7 @@ fn signal_is_refused_for_an_unknown_finished_or_full_run_and_its_id_deduplicates
 #[test]
 fn restart_keeps_only_unread_signals_including_one_that_races_it() {
     let mut cluster = cluster();
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     for _ in 0..2 {
         cluster.send(AddressKind::Signal, "a").expect("it exists");
     }
@@ -197,7 +197,7 @@ fn restart_keeps_only_unread_signals_including_one_that_races_it() {
     };
     let restart = Record {
         entries: vec![received],
-        ..cluster.record("a", Then::Restart)
+        ..cluster.journal_update("a", Then::Restart)
     };
     cluster.send(AddressKind::Signal, "a").expect("it exists");
     cluster.ok(0, record_transaction(0, restart));
@@ -215,7 +215,7 @@ fn restart_keeps_only_unread_signals_including_one_that_races_it() {
 fn cancel_ends_a_run_at_once_only_if_it_never_began_or_is_forced() {
     let mut cluster = cluster();
     for id in ["begun", "queued", "last"] {
-        cluster.start(id, "anna");
+        cluster.start_run(id, "anna");
     }
     cluster.commit_record("begun", Then::Park);
     for id in ["queued", "begun", "begun"] {
@@ -235,7 +235,7 @@ fn cancel_ends_a_run_at_once_only_if_it_never_began_or_is_forced() {
 #[test]
 fn run_cannot_be_removed_like_a_message() {
     let mut cluster = cluster();
-    cluster.start("a", "anna");
+    cluster.start_run("a", "anna");
     cluster.commit_record("a", Then::Park);
     let discard = Unpark {
         queue: FLOW.into(),
@@ -273,8 +273,8 @@ fn entries_that_the_worker_did_not_write_never_stop_its_records() {
         unchecked: true,
         ..World::new()
     })
-    .with_definitions([create.into(), worker(0, FLOW, 1).into()]);
-    cluster.start("a", "");
+    .with_definitions([create.into(), attach_worker(0, FLOW, 1).into()]);
+    cluster.start_run("a", "");
     for _ in 0..3 {
         cluster.send(AddressKind::Resume, "a").expect("it exists");
     }
@@ -285,7 +285,7 @@ fn entries_that_the_worker_did_not_write_never_stop_its_records() {
     cluster.drain();
     let record = Record {
         entries: vec![entry(StepDone, "undo#1")],
-        ..cluster.record("a", Then::Continue)
+        ..cluster.journal_update("a", Then::Continue)
     };
     cluster.ok(0, record_transaction(0, record));
 }
@@ -293,7 +293,7 @@ fn entries_that_the_worker_did_not_write_never_stop_its_records() {
 #[test]
 fn run_that_restarts_forgets_the_ids_of_old_signals() {
     let mut cluster = cluster();
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let signal = |cluster: &mut Cluster, id: u32| {
         let link = cluster.details(0, FLOW, "a").end;
         let address = Address {
@@ -311,7 +311,7 @@ fn run_that_restarts_forgets_the_ids_of_old_signals() {
         };
         let record = Record {
             entries: vec![received],
-            ..cluster.record("a", Then::Restart)
+            ..cluster.journal_update("a", Then::Restart)
         };
         cluster.ok(0, record_transaction(0, record));
         assert_eq!(signal(&mut cluster, id), None);
@@ -330,8 +330,8 @@ fn run_that_restarts_forgets_the_ids_of_old_signals() {
 #[test]
 fn runs_that_share_an_id_are_read_by_position() {
     let mut cluster = Cluster::with([workflow(FLOW).into()]);
-    cluster.start("@0.2", "");
-    cluster.start("", "");
+    cluster.start_run("@0.2", "");
+    cluster.start_run("", "");
     for position in [1, 2] {
         let found = read::run_at(cluster.store(0), "", FLOW, position, 0, 1).expect("it exists");
         assert_eq!((&*found.run.id, found.run.position), ("@0.2", position));
@@ -352,9 +352,9 @@ fn unread_late_and_stray_signals_reach_the_queue_for_them() {
     let mut cluster = Cluster::modelled().with_definitions([
         plain("unread").into(),
         create.into(),
-        worker(0, FLOW, 1).into(),
+        attach_worker(0, FLOW, 1).into(),
     ]);
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     cluster.send(AddressKind::Signal, "a").expect("it exists");
     for id in ["a", "nobody"] {
         cluster.ok(1, send(1, 0, address(AddressKind::Signal, id)));
@@ -373,7 +373,7 @@ fn unread_late_and_stray_signals_reach_the_queue_for_them() {
 #[test]
 fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
     let mut cluster = cluster();
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let quotas = Quotas {
         bytes: 1000,
         ..Quotas::default()
@@ -396,7 +396,7 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
     };
     let record = Record {
         entries: vec![large],
-        ..cluster.record("a", Then::Continue)
+        ..cluster.journal_update("a", Then::Continue)
     };
     cluster.ok(0, record_transaction(0, record));
     let large = Message {
@@ -428,7 +428,7 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
         [Started, StepDone, Signal, Resume]
     );
     cluster.wait(KEEP_RUNS_MS_DEFAULT);
-    assert!(cluster.start("b", ""));
+    assert!(cluster.start_run("b", ""));
 }
 
 #[test]
@@ -467,7 +467,7 @@ fn workflow_refuses_what_would_lose_or_reorder_its_runs() {
             "max_length",
         ),
         (attach("", FLOW, 1).into(), "queue"),
-        (worker(0, "jobs", 1).into(), "workflow"),
+        (attach_worker(0, "jobs", 1).into(), "workflow"),
         (
             Purge {
                 name: name(),
@@ -569,6 +569,6 @@ fn update_that_omits_the_workflow_settings_keeps_them() {
             ..UpdateQueue::default()
         },
     );
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     assert_eq!(cluster.details(0, FLOW, "a").limits.entries, 77);
 }

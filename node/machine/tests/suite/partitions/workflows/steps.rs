@@ -15,8 +15,8 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, attach, partition_namespace, partitioned, plain, publish, transact};
 use super::{
-    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker,
-    workflow,
+    FLOW, address, attach_worker, in_partition, input, record_transaction, send, with_message,
+    with_step, workflow,
 };
 use crate::outbox::delete;
 
@@ -55,13 +55,13 @@ pub(super) fn ack_with_result(
 fn waiting_for_step(at: u32, ttl_ms: u64) -> Cluster {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).with_definitions([partitioned(plain("bank"), 4)]);
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let message = Message {
         partition: Some(at),
         ttl_ms,
         ..input("step", "")
     };
-    let suspend = record_transaction(0, cluster.record("a", Then::Suspend));
+    let suspend = record_transaction(0, cluster.journal_update("a", Then::Suspend));
     cluster.define(with_step(suspend, "bank", message));
     assert_eq!(cluster.state("a"), RunState::Waiting);
     cluster
@@ -79,7 +79,7 @@ fn execute_step(cluster: &mut Cluster, at: u32, report: Result<&str, &str>) {
 
 /// The last journal entry of a workflow run that has resumed: its kind, and its value or error.
 #[track_caller]
-fn outcome(cluster: &Cluster, id: &str) -> (EntryKind, String) {
+fn last_journal_entry(cluster: &Cluster, id: &str) -> (EntryKind, String) {
     let mut details = cluster.details(0, FLOW, id);
     assert_eq!(details.run.state, RunState::Running);
     let (_, last) = details.entries.pop().expect("it has entries");
@@ -95,7 +95,7 @@ fn result_or_failure_of_a_step_wakes_its_run_from_any_partition() {
         for (report, kind) in [(Ok("7"), Returned), (Err("7"), Rejected)] {
             let mut cluster = waiting_for_step(at, 0);
             execute_step(&mut cluster, at, report);
-            assert_eq!(outcome(&cluster, "a"), (kind, "7".into()));
+            assert_eq!(last_journal_entry(&cluster, "a"), (kind, "7".into()));
         }
     }
 }
@@ -107,7 +107,7 @@ fn run_learns_that_its_step_has_expired_or_is_gone() {
         cluster.wait(500);
         cluster.drain();
         assert_eq!(
-            outcome(&cluster, "a"),
+            last_journal_entry(&cluster, "a"),
             (Rejected, "its message expired".into())
         );
         let purge = Purge {
@@ -120,7 +120,7 @@ fn run_learns_that_its_step_has_expired_or_is_gone() {
             cluster.drain();
             cluster.wait(0);
             cluster.drain();
-            assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
+            assert_eq!(last_journal_entry(&cluster, "a"), (Missing, String::new()));
         }
     }
 }
@@ -132,13 +132,13 @@ fn run_learns_that_its_step_was_discarded_because_a_lease_expired() {
     bank.settings.max_attempts = 1;
     bank.settings.set_on_exhausted(OnExhausted::Discard);
     let mut cluster = Cluster::with_workflow(workflow(FLOW)).with_definitions([bank.into()]);
-    cluster.start("a", "");
-    let suspend = record_transaction(0, cluster.record("a", Then::Suspend));
+    cluster.start_run("a", "");
+    let suspend = record_transaction(0, cluster.journal_update("a", Then::Suspend));
     cluster.define(with_step(suspend, "bank", input("step", "")));
     cluster.ok(0, attach(&partition_namespace(0), "bank", 1));
     cluster.wait(1000);
     let error = "its message was discarded after this failure: lease expired";
-    assert_eq!(outcome(&cluster, "a"), (Rejected, error.into()));
+    assert_eq!(last_journal_entry(&cluster, "a"), (Rejected, error.into()));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn step_that_is_cancelled_in_its_handler_may_have_succeeded() {
         }];
         let rest = in_partition(0);
         cluster.ok(0, Transact { cancel, ..rest });
-        assert_eq!(outcome(&cluster, "a").0, kind);
+        assert_eq!(last_journal_entry(&cluster, "a").0, kind);
     }
 }
 
@@ -191,7 +191,7 @@ fn purge_spares_a_leased_step() {
     );
     cluster.wait(0);
     execute_step(&mut cluster, 0, Ok("7"));
-    assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
+    assert_eq!(last_journal_entry(&cluster, "a"), (Returned, "7".into()));
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn outcome_does_not_reach_a_later_run_with_the_same_id() {
         .send(AddressKind::ForceCancel, "a")
         .expect("it exists");
     cluster.wait(KEEP_RUNS_MS_DEFAULT);
-    assert!(cluster.start("a", ""));
+    assert!(cluster.start_run("a", ""));
     execute_step(&mut cluster, 1, Ok("7"));
     assert_eq!(cluster.journal_kinds("a"), [EntryKind::Started]);
 }
@@ -209,13 +209,13 @@ fn outcome_does_not_reach_a_later_run_with_the_same_id() {
 #[test]
 fn only_its_parent_cancels_a_child_and_gets_its_ending() {
     let mut cluster = Cluster::with_workflow(workflow(FLOW))
-        .with_definitions([workflow("ship").into(), worker(0, "ship", 1).into()]);
-    cluster.start("parent", "");
-    cluster.start("stranger", "");
-    let record = record_transaction(0, cluster.record("parent", Then::Continue));
+        .with_definitions([workflow("ship").into(), attach_worker(0, "ship", 1).into()]);
+    cluster.start_run("parent", "");
+    cluster.start_run("stranger", "");
+    let record = record_transaction(0, cluster.journal_update("parent", Then::Continue));
     cluster.ok(0, with_step(record, "ship", input("child", "")));
     for (id, is_cancelled) in [("stranger", false), ("parent", true)] {
-        let record = record_transaction(0, cluster.record(id, Then::Suspend));
+        let record = record_transaction(0, cluster.journal_update(id, Then::Suspend));
         let cancel = address(AddressKind::CancelChild, "child");
         cluster.ok(0, with_message(record, "ship", Message::default(), cancel));
         assert_eq!(
@@ -228,12 +228,15 @@ fn only_its_parent_cancels_a_child_and_gets_its_ending() {
         ..cluster.journal_update_for(0, "ship", "child", Then::Cancel)
     };
     cluster.ok(0, record_transaction(0, last));
-    assert_eq!(outcome(&cluster, "parent"), (Rejected, "undone".into()));
+    assert_eq!(
+        last_journal_entry(&cluster, "parent"),
+        (Rejected, "undone".into())
+    );
     assert_eq!(cluster.state("stranger"), RunState::Waiting);
 }
 
 fn call_step(cluster: &mut Cluster, run: &str, queue: &str, id: &str) {
-    let record = record_transaction(0, cluster.record(run, Then::Suspend));
+    let record = record_transaction(0, cluster.journal_update(run, Then::Suspend));
     cluster.define(with_step(record, queue, input(id, "")));
 }
 
@@ -245,7 +248,7 @@ fn with_two_subscriptions() -> Cluster {
     };
     let mut cluster = Cluster::with_workflow(workflow(FLOW))
         .with_definitions([plain("bank").into(), ledger.into()]);
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     call_step(&mut cluster, "a", "bank", "step");
     cluster
 }
@@ -254,7 +257,7 @@ fn with_two_subscriptions() -> Cluster {
 fn step_does_not_take_over_a_run_that_it_did_not_start() {
     for has_ended in [false, true] {
         let mut cluster = Cluster::with_workflow(workflow(FLOW))
-            .with_definitions([workflow("pay").into(), worker(0, "pay", 1).into()]);
+            .with_definitions([workflow("pay").into(), attach_worker(0, "pay", 1).into()]);
         cluster.ok(0, publish("", "pay", &[input("theirs", "")]));
         if has_ended {
             cluster.ok(
@@ -265,10 +268,10 @@ fn step_does_not_take_over_a_run_that_it_did_not_start() {
                 ),
             );
         }
-        cluster.start("a", "");
+        cluster.start_run("a", "");
         call_step(&mut cluster, "a", "pay", "theirs");
         assert_eq!(
-            outcome(&cluster, "a"),
+            last_journal_entry(&cluster, "a"),
             (
                 Rejected,
                 "its id is in use by another message or run".into()
@@ -280,8 +283,8 @@ fn step_does_not_take_over_a_run_that_it_did_not_start() {
 #[test]
 fn repeated_step_gets_the_result_of_its_finished_child() {
     let mut cluster = Cluster::with_workflow(workflow(FLOW))
-        .with_definitions([workflow("pay").into(), worker(0, "pay", 1).into()]);
-    cluster.start("a", "");
+        .with_definitions([workflow("pay").into(), attach_worker(0, "pay", 1).into()]);
+    cluster.start_run("a", "");
     call_step(&mut cluster, "a", "pay", "own");
     let last = Record {
         value: "7".into(),
@@ -290,7 +293,7 @@ fn repeated_step_gets_the_result_of_its_finished_child() {
     cluster.ok(0, record_transaction(0, last));
     call_step(&mut cluster, "a", "pay", "own");
     assert_eq!(cluster.journal_kinds("a")[1..], [Returned, Returned]);
-    assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
+    assert_eq!(last_journal_entry(&cluster, "a"), (Returned, "7".into()));
 }
 
 #[test]
@@ -342,19 +345,19 @@ fn step_survives_a_seek_backwards() {
     cluster.wait(0);
     assert_eq!(cluster.state("a"), RunState::Waiting);
     execute_step(&mut cluster, 0, Ok("7"));
-    assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
+    assert_eq!(last_journal_entry(&cluster, "a"), (Returned, "7".into()));
 }
 
 #[test]
 fn step_for_an_unknown_subscription_is_not_published() {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let step = Address {
         subscription: "defualt".into(),
         ..Address::default()
     };
-    let record = record_transaction(0, cluster.record("a", Then::Suspend));
+    let record = record_transaction(0, cluster.journal_update("a", Then::Suspend));
     let refusal = cluster.run(0, with_message(record, "bank", input("step", ""), step));
     assert_matches!(refusal, Err(Refusal::UnknownSubscription { .. }));
 }
@@ -363,15 +366,15 @@ fn step_for_an_unknown_subscription_is_not_published() {
 fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).with_definitions([partitioned(plain("bank"), 2)]);
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let message = Message {
         partition: Some(1),
         ..input("step", "")
     };
-    let record = record_transaction(0, cluster.record("a", Then::Suspend));
+    let record = record_transaction(0, cluster.journal_update("a", Then::Suspend));
     cluster.ok(0, with_step(record, "bank", message));
     cluster.define(delete("bank"));
-    assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
+    assert_eq!(last_journal_entry(&cluster, "a"), (Missing, String::new()));
 }
 
 /// A cluster with a byte quota of 10,000, a queue `bank`, and a workflow run `a` whose journal has
@@ -379,7 +382,7 @@ fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
 pub(super) fn cluster_over_byte_quota(mib: usize) -> Cluster {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
-    cluster.start("a", "");
+    cluster.start_run("a", "");
     let (namespaces, _) = read::namespaces(cluster.store(0), "", 1).expect("memory works");
     let quota = PutNamespace {
         name: "default".into(),
@@ -397,7 +400,7 @@ pub(super) fn cluster_over_byte_quota(mib: usize) -> Cluster {
     for _ in 0..mib {
         let record = Record {
             entries: vec![large.clone()],
-            ..cluster.record("a", Then::Continue)
+            ..cluster.journal_update("a", Then::Continue)
         };
         cluster.ok(0, record_transaction(0, record));
     }
@@ -443,7 +446,7 @@ fn children_leave_part_of_the_reserve_to_other_steps() {
                 body: vec![1; 1_000_000].into(),
                 ..input(&format!("{queue}{number}"), "")
             };
-            let record = record_transaction(0, cluster.record("a", Then::Continue));
+            let record = record_transaction(0, cluster.journal_update("a", Then::Continue));
             cluster.run(0, with_step(record, queue, message)).is_ok()
         });
         attempts.count()
@@ -456,7 +459,7 @@ fn repeated_step_with_a_chosen_id_is_not_refused_for_its_own_message() {
     for (republishes, length) in [(false, 1), (true, 2)] {
         let mut cluster =
             Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
-        cluster.start("a", "");
+        cluster.start_run("a", "");
         cluster.ok(0, publish("", "bank", &[input("chosen", "")]));
         let step = Address {
             name: "bank#1".into(),
@@ -464,7 +467,7 @@ fn repeated_step_with_a_chosen_id_is_not_refused_for_its_own_message() {
             republishes,
             ..Address::default()
         };
-        let record = record_transaction(0, cluster.record("a", Then::Suspend));
+        let record = record_transaction(0, cluster.journal_update("a", Then::Suspend));
         cluster.ok(0, with_message(record, "bank", input("chosen", ""), step));
         assert_eq!(cluster.messages(0, "bank").len(), length);
     }
@@ -475,10 +478,13 @@ fn run_that_is_started_again_takes_over_its_open_step() {
     let mut cluster = with_two_subscriptions();
     // Start the run again, as after a restore. The new run gets another position, but uses the same
     // step ids.
-    cluster.start("again", "");
+    cluster.start_run("again", "");
     call_step(&mut cluster, "again", "bank", "step");
     execute_step(&mut cluster, 0, Ok("7"));
-    assert_eq!(outcome(&cluster, "again"), (Returned, "7".into()));
+    assert_eq!(
+        last_journal_entry(&cluster, "again"),
+        (Returned, "7".into())
+    );
 }
 
 #[test]
@@ -489,7 +495,7 @@ fn step_may_reuse_an_id_that_its_subscription_has_finished() {
         id: "other".into(),
         ..Address::default()
     };
-    let record = record_transaction(0, cluster.record("a", Then::Suspend));
+    let record = record_transaction(0, cluster.journal_update("a", Then::Suspend));
     cluster.ok(0, with_message(record, "bank", input("step", ""), other));
     assert_eq!(cluster.state("a"), RunState::Waiting);
 }
