@@ -1,4 +1,4 @@
-//! The errors of both relays.
+//! The errors of the outbox relay and the push relay.
 
 use std::error::Error as StdError;
 use std::io;

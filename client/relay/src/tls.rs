@@ -30,7 +30,7 @@ pub(crate) enum Check {
 }
 
 /// Builds a TLS client configuration. Without a `trusted` CA file, the system's CAs are used.
-pub(crate) fn config(
+pub(crate) fn build_config(
     check: Check,
     trusted: Option<&Path>,
     identity: Option<&Identity>,

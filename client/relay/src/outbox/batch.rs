@@ -73,7 +73,7 @@ impl Batch {
     }
 
     /// Takes the rows for the next transaction; empty when the batch is finished.
-    pub(super) fn next(&mut self) -> Vec<(Row, Part)> {
+    pub(super) fn take_next_rows(&mut self) -> Vec<(Row, Part)> {
         let mut taken = Vec::new();
         while taken.len() < self.size
             && let Some((row, part)) = self.rows.pop_front()
@@ -84,7 +84,9 @@ impl Batch {
                     taken.push((row, part));
                 }
                 (None, Ok(part)) if taken.is_empty() => return vec![(row, part)],
-                (None, Err(problem)) if taken.is_empty() => self.fail(&row, Scope::Row, problem),
+                (None, Err(problem)) if taken.is_empty() => {
+                    self.hold_failed_row(&row, Scope::Row, problem)
+                }
                 // End the transaction before this row. An invalid row must not start a retry list
                 // yet, because earlier rows with its key may still fail and must come first.
                 (None, part) => {
@@ -113,7 +115,7 @@ impl Batch {
     }
 
     /// Holds a failed row back for a retry. All earlier rows must already be published or held.
-    pub(super) fn fail(&mut self, row: &Row, scope: Scope, error: String) {
+    pub(super) fn hold_failed_row(&mut self, row: &Row, scope: Scope, error: String) {
         let list = match row.queue_list() {
             Some(list) if scope == Scope::Queue && row.list != row.key_list() => list,
             _ => row.key_list(),
@@ -131,21 +133,21 @@ impl Batch {
         });
     }
 
-    /// Holds back a failed row and, without trying them, the later rows that match `alike`. `alike`
-    /// must give the same answer for all rows with the same key.
-    pub(super) fn fail_all(
+    /// Holds back a failed row. Also holds back the later rows that match `alike`, without trying
+    /// to publish them. `alike` must give the same answer for all rows with the same key.
+    pub(super) fn hold_failed_and_alike(
         &mut self,
         row: &Row,
         scope: Scope,
         error: &str,
         alike: impl Fn(&Row) -> bool,
     ) {
-        self.fail(row, scope, error.into());
+        self.hold_failed_row(row, scope, error.into());
         for (other, part) in std::mem::take(&mut self.rows) {
             match self.list_ahead_of(&other) {
                 _ if !alike(&other) => self.rows.push_back((other, part)),
                 Some(list) => self.hold_behind(&other, list),
-                None => self.fail(&other, scope, error.into()),
+                None => self.hold_failed_row(&other, scope, error.into()),
             }
         }
     }

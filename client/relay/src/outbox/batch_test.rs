@@ -56,12 +56,12 @@ impl Table {
             batch.conserve_rate_quota(2);
         }
         while !is_limited || draw() != 1 {
-            let rows = batch.next();
+            let rows = batch.take_next_rows();
             match (&rows[..], draw()) {
                 ([], _) => break,
-                ([(row, _)], 2) => batch.fail(row, Scope::Queue, String::new()),
-                ([(row, _)], 3) => batch.fail(row, Scope::Row, String::new()),
-                ([(row, _)], 4) => batch.fail_all(row, Scope::Key, "", |other| {
+                ([(row, _)], 2) => batch.hold_failed_row(row, Scope::Queue, String::new()),
+                ([(row, _)], 3) => batch.hold_failed_row(row, Scope::Row, String::new()),
+                ([(row, _)], 4) => batch.hold_failed_and_alike(row, Scope::Key, "", |other| {
                     (other.key == "0") == (row.key == "0")
                 }),
                 ([_, _, ..], 2..) => batch.requeue_and_halve(rows),
@@ -96,7 +96,7 @@ fn saving_quota_retries_a_failed_row_alone() {
         });
     let mut batch = Batch::new(rows.collect(), HashSet::new(), 8);
     batch.conserve_rate_quota(8);
-    assert_eq!([(); 4].map(|()| batch.next().len()), [2, 1, 2, 0]);
+    assert_eq!([(); 4].map(|()| batch.take_next_rows().len()), [2, 1, 2, 0]);
 }
 
 proptest! {

@@ -21,8 +21,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Takes the lease if it has expired, or if its owner id is `previous`: the id that this relay
-    /// last held it under.
+    /// Takes the lease if it has expired, or if this relay still holds it under its earlier owner
+    /// id, `previous`.
     pub(super) async fn acquire(
         connection: &Connection,
         namespace: &str,

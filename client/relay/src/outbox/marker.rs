@@ -1,9 +1,9 @@
 //! Publishes each row once.
 //!
-//! A key in the cluster, the *marker*, names the rows of the last transaction and is written with
-//! them. A relay deletes those rows before it reads more, and its next transaction requires the
-//! marker to be unchanged. Each row is thus published once even if several relays believe that they
-//! hold the lease.
+//! Each cluster transaction that publishes rows also writes their ids to a KV key, the *marker*. A
+//! relay deletes those rows from the table before it reads more. The marker is written by
+//! compare-and-swap, so the transaction fails if another relay has changed it. Each row is thus
+//! published once even if several relays believe that they hold the lease.
 
 use quorate_client::{Client, Refusal, Transaction, Unmet};
 
@@ -44,7 +44,7 @@ impl Marker {
     }
 
     /// Fails if the marker cannot be read.
-    pub(super) async fn probe(&self, client: &Client) -> Result<(), Error> {
+    pub(super) async fn check_readable(&self, client: &Client) -> Result<(), Error> {
         Ok(client.kv().get(&self.key).await.map(drop)?)
     }
 

@@ -22,8 +22,8 @@ pub(super) struct Pass {
     pub(super) due: Option<Instant>,
     has_published: bool,
     /// How many rows to read from a retry list whose first row has not failed. The number starts at
-    /// 1 and grows. A full queue may have space for only a few rows, and each refused row costs a
-    /// rolled-back deletion.
+    /// 1, and doubles while rows are published. It starts low because a full queue may accept only
+    /// a few rows, and the database must roll back the deletion of each refused row.
     pub(super) rows_per_list: usize,
 }
 

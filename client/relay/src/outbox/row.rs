@@ -18,7 +18,7 @@ const PARTITION_HEADER: &str = "quorate-partition";
 /// rejects it, as it would the original time.
 const LATEST: f64 = 1e11;
 
-/// Names a sequence of rows that are published in the order of their serial numbers.
+/// Identifies a list of outbox rows. A list's rows are published in serial number order.
 ///
 /// A row that cannot be published moves to the list of its queue or its key, and later rows follow
 /// it. Rows only move from [`FRESH`] to a queue's list, and from either to a key's list, so the
@@ -118,23 +118,23 @@ impl Row {
     /// The retry list of the row's queue; `None` for a signal. Signals must not wait while a
     /// workflow's queue is full, because its runs may need them in order to finish.
     pub(super) fn queue_list(&self) -> Option<List> {
-        (!self.is_signal()).then(|| QUEUE_LISTS.start + self.hash("queue", ""))
+        (!self.is_signal()).then(|| QUEUE_LISTS.start + self.hash_to_list("queue", ""))
     }
 
     pub(super) fn key_list(&self) -> List {
         let hash = if self.is_signal() {
-            self.hash("run", &self.run)
+            self.hash_to_list("run", &self.run)
         } else if self.key.is_empty() {
-            self.hash("row", &self.id.serial.to_string())
+            self.hash_to_list("row", &self.id.serial.to_string())
         } else {
-            self.hash("key", &self.key)
+            self.hash_to_list("key", &self.key)
         };
         KEY_LISTS.start + hash
     }
 
     /// Hashes a queue or key to a retry list id. The id is stored in the table, so the hash must
     /// not change between releases.
-    fn hash(&self, kind: &str, name: &str) -> List {
+    fn hash_to_list(&self, kind: &str, name: &str) -> List {
         let hash = digest(
             &SHA256,
             format!("{kind}\0{}\0{name}", self.queue).as_bytes(),

@@ -23,8 +23,8 @@ const BYTES_MAX: usize = 4 << 20;
 pub(super) const LISTS_MAX: usize = 100;
 /// Backlog counts stop at this many rows, which bounds the cost of the query.
 const COUNT_MAX: usize = 100_000;
-/// Text longer than this is read as this many dots, to bound memory. The placeholder is also too
-/// long, so the cluster rejects it like the original.
+/// Longer text is not fetched, to bound memory. A placeholder of this many dots replaces it. The
+/// placeholder is also too long, so the cluster rejects it like the original.
 const TEXT_MAX: usize = MESSAGE_KEY_BYTES_MAX + 1;
 
 const TEXT_COLUMNS: [&str; 8] = [
@@ -187,7 +187,8 @@ impl Table<'_> {
         self.connection.execute_batch(statement).await
     }
 
-    /// Deletes published rows, and records locked ones for later deletion. Safe without the lease.
+    /// Deletes published rows. A row that another transaction has locked is recorded for later
+    /// deletion instead. Safe to call without holding the relay's lease.
     pub(super) async fn delete(&mut self, rows: &[RowId]) -> Result<(), Error> {
         const IS_SAME: &str = "date_part('epoch', created_at) = ANY($2)";
         let serials = Vec::from_iter(rows.iter().map(|row| row.serial));
@@ -305,7 +306,7 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Returns those of the given retry lists that contain rows.
+    /// Returns the retry lists in `lists` that contain rows.
     pub(super) async fn non_empty_lists(&self, lists: &[List]) -> Result<HashSet<List>, Error> {
         const EXISTING: &str = "
             SELECT list FROM unnest($1) AS wanted, LATERAL (

@@ -19,9 +19,9 @@ use super::table::{LISTS_MAX, ROWS_MAX, Table};
 use crate::Error;
 use crate::postgres::Connection;
 
-/// The first poll interval after any activity. The interval then doubles up to `POLL_LAST`, and
-/// returns to the configured one. These extra polls are needed because concurrent commits send only
-/// one notification.
+/// The first poll interval after any activity. The interval doubles up to `POLL_LAST`, after which
+/// the configured interval applies again. These extra polls are needed because concurrent commits
+/// send only one notification.
 const POLL_FIRST: Duration = Duration::from_millis(2);
 const POLL_LAST: Duration = Duration::from_millis(128);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ impl<'a> Term<'a> {
         let mut handled = 0;
         while !stop.is_cancelled() {
             if refresh_due <= Instant::now() {
-                self.refresh().await?;
+                self.refresh_metrics_and_quota().await?;
                 refresh_due = Instant::now() + REFRESH_INTERVAL;
             }
             let begun = Instant::now();
@@ -127,7 +127,7 @@ impl<'a> Term<'a> {
     }
 
     /// Updates the metrics, and reads the namespace's rate limit.
-    async fn refresh(&mut self) -> Result<(), Error> {
+    async fn refresh_metrics_and_quota(&mut self) -> Result<(), Error> {
         let backlog = self.table.backlog().await?;
         self.metrics.set_backlog(&backlog);
         // Restart the retry scans: an operator may have put a held row back into the table.
@@ -138,7 +138,7 @@ impl<'a> Term<'a> {
             Some(rows_max) => self.rows_max = rows_max,
             // Check the connection to the cluster. An idle relay would otherwise not notice that
             // the cluster is unusable.
-            None => self.marker.probe(self.client).await?,
+            None => self.marker.check_readable(self.client).await?,
         }
         Ok(())
     }
@@ -242,7 +242,7 @@ impl<'a> Term<'a> {
         let mut refused = 0;
         let mut is_searching = false;
         while !may_stop || is_searching || published + refused < self.rows_max {
-            let rows = batch.next();
+            let rows = batch.take_next_rows();
             if rows.is_empty() {
                 break;
             }
@@ -338,23 +338,24 @@ impl<'a> Term<'a> {
     /// Holds back a refused row for a retry. Also holds back the batch's other rows that would be
     /// refused for the same reason.
     async fn hold_refused_row(&self, batch: &mut Batch, row: &Row, error: &ClusterError) {
-        let text = describe(error);
+        let text = format_error(error);
         if matches!(
             error.reason(),
             Some(Reason::UnknownQueue | Reason::PermissionDenied)
         ) {
-            return batch.fail_all(row, Scope::Queue, &text, |other| other.queue == row.queue);
+            return batch
+                .hold_failed_and_alike(row, Scope::Queue, &text, |other| other.queue == row.queue);
         }
         let quota = byte_quota(error).unwrap_or(usize::MAX);
         let never_fits = row.body_size + row.headers_size + ROW_OVERHEAD > quota;
         if !error.is_backpressure() && !error.retryable() || never_fits || row.is_signal() {
-            return batch.fail(row, Scope::Row, text);
+            return batch.hold_failed_row(row, Scope::Row, text);
         }
         match self.client.queues().partitions(&row.queue).await {
-            Ok(0) | Err(_) => batch.fail(row, Scope::Queue, text),
+            Ok(0) | Err(_) => batch.hold_failed_row(row, Scope::Queue, text),
             // Hold back only the rows for the same partition, because other partitions may have
             // space.
-            Ok(count) => batch.fail_all(row, Scope::Key, &text, |other| {
+            Ok(count) => batch.hold_failed_and_alike(row, Scope::Key, &text, |other| {
                 let may_fit = other.attempts > 0 && other.body_size < row.body_size;
                 other.queue == row.queue
                     && !may_fit
@@ -438,7 +439,7 @@ async fn build_part(
             located = located => match located {
                 Ok(run) => row.located = Some(run),
                 Err(error) if is_refusal(&error) => {}
-                Err(error) => part = Err(describe(&error)),
+                Err(error) => part = Err(format_error(&error)),
             },
             () = overdue => part = Err("a partition that may have the run does not answer".into()),
         }
@@ -456,7 +457,8 @@ async fn await_locate_timeout(client: &Client) {
     sleep(LOCATE_TIMEOUT / 2 + 4 * begun.elapsed()).await;
 }
 
-/// Whether nothing was applied, and the rows may be the cause.
+/// Whether the cluster refused the transaction, possibly because of its rows. Nothing was applied
+/// in that case.
 fn is_refusal(error: &ClusterError) -> bool {
     match error {
         ClusterError::Refused(refusal) => !matches!(
@@ -476,7 +478,7 @@ fn byte_quota(error: &ClusterError) -> Option<usize> {
     limit.filter(|_| is_of_bytes && error.reason() == Some(&Reason::QuotaReached))
 }
 
-fn describe(error: &ClusterError) -> String {
+fn format_error(error: &ClusterError) -> String {
     match error.reason() {
         Some(reason) => format!("{error} ({reason})"),
         None => error.to_string(),

@@ -30,7 +30,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Tries each host in turn.
     pub(crate) async fn open(server: &Server) -> Result<Self, Error> {
-        let (configs, tls) = server.configure()?;
+        let (configs, tls) = server.build_configs()?;
         let mut opened = Err(Error::Timeout);
         for config in configs {
             opened = Box::pin(Self::open_at(&config, tls.clone())).await;

@@ -44,14 +44,14 @@ impl Server {
             parameters,
             password_file,
         };
-        server.configure()?;
+        server.build_configs()?;
         Ok(server)
     }
 
     /// Returns one driver configuration for each host, so that the caller can try them in turn. The
     /// driver's own failover would use one password for all hosts, and would wait forever on a
     /// frozen host.
-    pub(super) fn configure(&self) -> Result<(Vec<Config>, MakeRustlsConnect), Error> {
+    pub(super) fn build_configs(&self) -> Result<(Vec<Config>, MakeRustlsConnect), Error> {
         let mut parameters = self.parameters.clone();
         let tls = take_tls(&mut parameters)?;
         if parameters.remove("gssencmode").as_deref() == Some("require") {
@@ -183,7 +183,7 @@ fn take_tls(parameters: &mut Parameters) -> Result<MakeRustlsConnect, Error> {
         }
     };
     parameters.insert("sslmode".into(), mode.into());
-    let mut config = tls::config(check, trusted.as_deref(), identity.as_ref())?;
+    let mut config = tls::build_config(check, trusted.as_deref(), identity.as_ref())?;
     config.alpn_protocols = vec![b"postgresql".to_vec()];
     Ok(MakeRustlsConnect::new(config))
 }

@@ -86,7 +86,7 @@ impl Endpoint {
             .filter(|url| matches!(url.scheme(), "http" | "https"))
             .ok_or_else(|| Error::Config("--to must be an http:// or https:// URL".into()))?;
         let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls::config(Check::Name, ca_cert, None)?)
+            .tls_backend_preconfigured(tls::build_config(Check::Name, ca_cert, None)?)
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect::Policy::none())
             .retry(retry::never())
@@ -94,7 +94,7 @@ impl Endpoint {
             .connect_timeout(CONNECT_TIMEOUT.min(timeout / 2))
             .pool_idle_timeout(IDLE_TIMEOUT)
             .build()
-            .map_err(|error| Error::Config(describe(error)))?;
+            .map_err(|error| Error::Config(format_without_url(error)))?;
         Ok(Self {
             client,
             url,
@@ -116,16 +116,16 @@ impl Endpoint {
         let request = request.header(CONTENT_LENGTH, body.len());
         match request.body(body).send().await {
             Ok(response) => self.read_reply(response).await,
-            Err(error) if error.is_connect() => Reply::Unreachable(describe(error)),
+            Err(error) if error.is_connect() => Reply::Unreachable(format_without_url(error)),
             Err(error) if error.is_timeout() => {
                 Reply::Unanswered(format!("no response within {:?}", self.timeout))
             }
-            Err(error) => Reply::Unanswered(describe(error)),
+            Err(error) => Reply::Unanswered(format_without_url(error)),
         }
     }
 
     /// The status of a `HEAD` request, if it is answered.
-    pub(super) async fn probe(&self) -> Option<StatusCode> {
+    pub(super) async fn probe_status(&self) -> Option<StatusCode> {
         let request = self
             .client
             .head(self.url.clone())
@@ -139,7 +139,7 @@ impl Endpoint {
 
     /// Whether a server answers at the URL. A proxy's gateway error does not count as an answer.
     pub(super) async fn is_alive(&self) -> bool {
-        let status = self.probe().await;
+        let status = self.probe_status().await;
         status.is_some_and(|status| !matches!(status.as_u16(), 502..=504 | 520..=530))
     }
 
@@ -153,7 +153,9 @@ impl Endpoint {
         while body.len() <= RESULT_BYTES_MAX {
             match response.chunk().await {
                 Ok(Some(chunk)) => body.extend_from_slice(&chunk),
-                Err(error) if status.is_success() => return Reply::Truncated(describe(error)),
+                Err(error) if status.is_success() => {
+                    return Reply::Truncated(format_without_url(error));
+                }
                 Ok(None) | Err(_) => break,
             }
         }
@@ -202,7 +204,7 @@ fn parse_retry_after(value: &HeaderValue) -> Option<Duration> {
 }
 
 /// Formats an error without the URL, which may be secret.
-fn describe(error: reqwest::Error) -> String {
+fn format_without_url(error: reqwest::Error) -> String {
     with_causes(&error.without_url())
 }
 

@@ -67,7 +67,7 @@ pub(super) fn for_delivery(delivery: &Delivery<Bytes>, id: &str, secrets: &Secre
         (TRACESTATE, meta.header(TRACESTATE).unwrap_or_default()),
     ] {
         if !value.is_empty() {
-            headers.insert(name, escape(value));
+            headers.insert(name, escape_value(value));
         }
     }
     // The prefix keeps a publisher from setting `Authorization`, `Host` and the like.
@@ -77,7 +77,7 @@ pub(super) fn for_delivery(delivery: &Delivery<Bytes>, id: &str, secrets: &Secre
             percent_encode(name.as_bytes(), IN_NAME)
         );
         if let Ok(name) = HeaderName::try_from(name) {
-            headers.append(name, escape(value));
+            headers.append(name, escape_value(value));
         }
     }
     headers
@@ -95,7 +95,7 @@ fn content_type(delivery: &Delivery<Bytes>) -> HeaderValue {
 }
 
 /// Percent-encodes what HTTP would not carry unchanged, including a space at either end.
-fn escape(value: &[u8]) -> HeaderValue {
+fn escape_value(value: &[u8]) -> HeaderValue {
     let mut text = percent_encode(value, IN_VALUE).to_string();
     if text.starts_with(' ') {
         text.replace_range(..1, "%20");

@@ -57,9 +57,9 @@ pub(super) struct History {
     burst: usize,
     /// The messages charged a failed attempt since the last successful request, and when.
     blamed: VecDeque<(String, Instant)>,
-    /// The last endpoint-wide failure. Holds the HTTP status that both a message and a probe
-    /// received, and the time the failure ended, if it has. It ends when a probe gets a different
-    /// status.
+    /// The last failure that affected the whole endpoint: its HTTP status, and when it ended
+    /// (`None` while it lasts). It begins when a message and a probe get the same status, and ends
+    /// when a probe gets a different one.
     outage: Option<(StatusCode, Option<Instant>)>,
 }
 
@@ -117,7 +117,7 @@ impl History {
         }
     }
 
-    pub(super) fn take(&mut self, id: &str) -> Postponed {
+    pub(super) fn take_postponed(&mut self, id: &str) -> Postponed {
         self.postponed.remove(id).unwrap_or_default()
     }
 
@@ -310,7 +310,7 @@ mod tests {
         let early = Instant::now();
         tokio::time::advance(Duration::from_secs(1)).await;
         history.postpone("a".into(), (0, 1), 1, false);
-        let state = history.take("a");
+        let state = history.take_postponed("a");
         tokio::time::advance(Duration::from_secs(1)).await;
         history.record_success(early);
         assert!(!history.others_succeeded_since(state));

@@ -102,9 +102,9 @@ async fn subscription_settings(
     Ok(own.map(|it| it.settings).unwrap_or_default())
 }
 
-/// Waits for the cluster, and rejects a subscription that could lose messages. This check runs
-/// before the worker attaches. An older node would accept the attach, and the detach that follows
-/// would delete an auto-delete queue.
+/// Waits for the cluster, and rejects a subscription that could lose messages. The check must run
+/// before the worker attaches, because an older node accepts the attach even to such a
+/// subscription. The worker would then detach, which deletes an auto-delete queue.
 async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), Error> {
     // Ask only partition 0: all partitions have the same settings, and the others may be down.
     let first = client.partition(0);

@@ -1,6 +1,6 @@
-//! Applies the subscription's rate limit to requests in total order. The cluster limits only
-//! leases. In `total` order, leased messages pile up behind a slow request, and would then be sent
-//! in a burst.
+//! Applies the subscription's rate limit to HTTP requests, if the subscription has `total` order.
+//! The cluster limits only the rate of leases. In `total` order, leased messages pile up behind a
+//! slow request, and would then be sent in a burst.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) struct Pacer {
 
 impl Pacer {
     /// Sets the rate limit. Any change refills the token bucket, as it does in the cluster.
-    pub(super) fn set(&mut self, options: Option<&SubscriptionOptions>) {
+    pub(super) fn set_rate_limit(&mut self, options: Option<&SubscriptionOptions>) {
         let options = options.cloned().unwrap_or_default();
         if options != self.options {
             self.options = options;
@@ -30,7 +30,7 @@ impl Pacer {
     }
 
     /// Takes a token, or returns when there will be one.
-    pub(super) fn take(&mut self) -> Result<(), Instant> {
+    pub(super) fn take_token(&mut self) -> Result<(), Instant> {
         let Some(interval) = self.options.rate_period.checked_div(self.options.rate) else {
             return Ok(());
         };
@@ -58,14 +58,14 @@ mod tests {
         options.rate_period = second;
         options.burst = 3;
         let mut pacer = Pacer::default();
-        pacer.set(Some(&options));
-        assert!((0..3).all(|_| pacer.take().is_ok()));
-        pacer.set(Some(&options));
-        assert_eq!(pacer.take(), Err(Instant::now() + second - SLACK));
+        pacer.set_rate_limit(Some(&options));
+        assert!((0..3).all(|_| pacer.take_token().is_ok()));
+        pacer.set_rate_limit(Some(&options));
+        assert_eq!(pacer.take_token(), Err(Instant::now() + second - SLACK));
         options.max_concurrency = 2;
-        pacer.set(Some(&options));
-        assert!(pacer.take().is_ok());
-        pacer.set(None);
-        assert!((0..100).all(|_| pacer.take().is_ok()));
+        pacer.set_rate_limit(Some(&options));
+        assert!(pacer.take_token().is_ok());
+        pacer.set_rate_limit(None);
+        assert!((0..100).all(|_| pacer.take_token().is_ok()));
     }
 }

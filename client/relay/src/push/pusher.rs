@@ -67,12 +67,12 @@ impl Pusher {
             return Outcome::release().into();
         }
         let is_repeat = self.history.lock().was_refused_before(&id, place);
-        let before = self.history.lock().take(&id);
+        let before = self.history.lock().take_postponed(&id);
         let sent = Instant::now();
         let (outcome, handled) = match self.send(&job, &id, before).await {
             Reply::Accepted(body, is_text) => {
                 self.history.lock().record_success(sent);
-                match Box::pin(accept(&job, &body, is_text)).await {
+                match Box::pin(ack_with_response(&job, &body, is_text)).await {
                     Ok(handled) => ("acknowledged", handled),
                     Err(reason) => Box::pin(self.give_up(&job, reason)).await,
                 }
@@ -116,13 +116,18 @@ impl Pusher {
         let is_served =
             |status: StatusCode| !matches!(status.as_u16(), 429 | 502..=504 | 520..=530);
         matches!(reply, Reply::Busy(_, None))
-            && self.settings.endpoint.probe().await.is_some_and(is_served)
+            && self
+                .settings
+                .endpoint
+                .probe_status()
+                .await
+                .is_some_and(is_served)
     }
 
     /// Waits until the rate limit allows a request. Returns false if the relay stops meanwhile.
     async fn await_rate_limit(&self, stop: &CancellationToken) -> bool {
         loop {
-            let Err(due) = self.pacer.lock().take() else {
+            let Err(due) = self.pacer.lock().take_token() else {
                 return true;
             };
             // Sleep in bounded steps, because the rate limit may be raised meanwhile.
@@ -134,8 +139,8 @@ impl Pusher {
     }
 
     /// Waits while delivery is paused. Returns false if the message must be released and leased
-    /// again. A new lease keeps the rate limit in force after the pause, and gives other relays a
-    /// chance. The worker stays attached, because detaching could delete a queue that expires
+    /// again. Leasing it again makes the rate limit apply after the pause, and lets another relay
+    /// take it. The worker stays attached, because detaching could delete a queue that expires
     /// without consumers.
     async fn await_pause(&self, stop: &CancellationToken) -> bool {
         let leased = Instant::now();
@@ -163,7 +168,9 @@ impl Pusher {
         let mut history = self.history.lock();
         history.set_rate_limit(options);
         history.forget_overdue();
-        self.pacer.lock().set(is_total.then_some(options));
+        self.pacer
+            .lock()
+            .set_rate_limit(is_total.then_some(options));
     }
 
     /// Parks a message. If the subscription's `on_exhausted` is `Block`, this fails the message
@@ -204,7 +211,7 @@ impl Pusher {
             // gets the same status, the endpoint may be at fault.
             Reply::Rejected(reason, status)
                 if matches!(status.as_u16(), 403 | 404 | 405 | 410)
-                    && is_outage(status, endpoint.probe().await)
+                    && is_outage(status, endpoint.probe_status().await)
                     && !blame() =>
             {
                 Reply::Denied(reason, None)
@@ -262,7 +269,11 @@ fn place_of(job: &Job<Bytes>) -> Place {
 
 /// Acknowledges a message, with the response body as its result. An `Err` holds the reason to park
 /// the message instead.
-async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled, String> {
+async fn ack_with_response(
+    job: &Job<Bytes>,
+    body: &[u8],
+    is_text: bool,
+) -> Result<Handled, String> {
     if body.is_empty() || job.meta.id.is_empty() {
         return Ok(().into());
     }
