@@ -1,4 +1,5 @@
-//! Builds a client from the host's options, with defaults from environment variables.
+//! Builds a client from the options that the host language passes. Environment variables supply the
+//! defaults.
 
 use quorate_client::{Client, Error, Tls};
 use serde::Deserialize;

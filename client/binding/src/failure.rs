@@ -8,11 +8,11 @@ use crate::wire::{Big, Reply};
 pub(crate) fn reply(error: &Error) -> Reply {
     Reply {
         is_ok: false,
-        ..Reply::of(&describe(error))
+        ..Reply::of(&error_json(error))
     }
 }
 
-pub(crate) fn describe(error: &Error) -> Value {
+pub(crate) fn error_json(error: &Error) -> Value {
     let details = error
         .details()
         .into_iter()
@@ -21,7 +21,7 @@ pub(crate) fn describe(error: &Error) -> Value {
         .map(|(name, value)| (name.to_owned(), value.into()))
         .collect();
     let (cause, unmet) = match error {
-        Error::Unknown { cause } | Error::Behind { cause } => (Some(describe(cause)), None),
+        Error::Unknown { cause } | Error::Behind { cause } => (Some(error_json(cause)), None),
         Error::Refused(refusal) => (None, refusal.unmet.map(describe_unmet)),
         _ => (None, None),
     };

@@ -1,4 +1,4 @@
-//! Objects that the host refers to by number.
+//! Objects that the host language refers to by number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The Rust client behind one call interface, which the Python and TypeScript clients share.
+//! Exposes the Rust client through one call interface. The Python and TypeScript clients (the
+//! *hosts*) share that interface.
 //!
 //! A call has an operation, JSON arguments and a buffer of bytes; its reply has JSON and a buffer
 //! too. `ops` lists the operations and `wire` the encoding. With the suffix `@K`, an operation uses

@@ -1,4 +1,4 @@
-//! Collects the Rust client's warnings for the host's logger.
+//! Collects the Rust client's warnings for the host language's logger.
 
 use std::collections::VecDeque;
 use std::io;

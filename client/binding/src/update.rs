@@ -91,7 +91,8 @@ pub(crate) async fn update_subscription(
     }
 }
 
-/// Applies the options of a create call. Fails if the subscription already has different ones.
+/// Applies the options given when creating a subscription. Fails if the subscription already has
+/// different ones.
 pub(crate) async fn apply_options_on_create(
     subs: &Subscriptions,
     name: &str,
@@ -148,7 +149,7 @@ pub(crate) async fn apply_options_on_create(
     }))
 }
 
-/// Applies the compression of a create call. Fails if the queue already has a different,
+/// Applies the compression given when creating a queue. Fails if the queue already has a different,
 /// non-default one.
 pub(crate) async fn apply_compression_on_create(
     client: &Client,

@@ -219,9 +219,9 @@ pub(crate) struct DeliveryInfo {
     pub(crate) published_at_ms: u64,
 }
 
-/// A delivered message. It is an array, which hosts parse faster than an object: position, token,
-/// attempt, time of publication, content type, body (always a span), id, key, subject, headers,
-/// priority, partition.
+/// A delivered message. It is serialized as an array, because the host languages parse arrays
+/// faster than objects. The fields are position, token, attempt, publish time, content type, body
+/// (always a range in the buffer), id, key, subject, headers, priority and partition.
 #[derive(Serialize)]
 pub(crate) struct Incoming<'a>(
     Big,

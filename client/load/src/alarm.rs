@@ -12,9 +12,9 @@ use tokio::time::Instant;
 pub(crate) struct Alarms(Arc<Vec<Notify>>);
 
 impl Alarms {
-    /// Starts a thread that wakes each producer in turn when its next message is due, until all
-    /// clones are dropped. Producers must wait on the same `due`: an early wake-up would delay a
-    /// message by a whole interval.
+    /// Starts a thread that wakes each producer when its next message is due. The thread runs until
+    /// all clones are dropped. Producers must wait for the same times that `due` returns. A
+    /// producer that is woken too early waits for its next wake-up, a whole interval later.
     pub(crate) fn start(
         producers: u32,
         due: impl Fn(u32, u64) -> Instant + Send + 'static,

@@ -57,9 +57,9 @@ pub trait Consumer: Send + 'static {
     /// A received message and its acknowledgement handle.
     type Delivery: Send;
 
-    /// Waits for a message, then appends it and all buffered messages to `batch`, even if an error
-    /// follows. Returns false at the end of the stream; after an error, more messages may arrive.
-    /// Cancel safe: a dropped future adds and loses nothing.
+    /// Waits for a message, then appends it and all buffered messages to `batch`. Returns false at
+    /// the end of the stream. A call that fails may still have appended messages, and more may
+    /// arrive after the error. Cancel safe: a dropped future adds and loses nothing.
     fn next(
         &mut self,
         batch: &mut Vec<Self::Delivery>,

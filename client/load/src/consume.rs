@@ -42,12 +42,12 @@ impl Consumers {
     pub(crate) async fn end(self) -> Tally {
         let Self { tasks, over } = self;
         drop(over);
-        join(tasks).await
+        collect_tallies(tasks).await
     }
 }
 
 /// Waits for the tasks and adds up what they counted.
-pub(crate) async fn join(mut tasks: JoinSet<Tally>) -> Tally {
+pub(crate) async fn collect_tallies(mut tasks: JoinSet<Tally>) -> Tally {
     let mut total = Tally::default();
     while let Some(ended) = tasks.join_next().await {
         match ended {

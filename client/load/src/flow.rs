@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::alarm::Alarms;
 use crate::broker::{Broker, Producer};
-use crate::consume::{Consumers, join};
+use crate::consume::{Consumers, collect_tallies};
 use crate::phase::{Clock, Load, Phase, due_at};
 use crate::produce;
 use crate::tally::Tally;
@@ -112,7 +112,7 @@ impl Run {
     /// out.
     pub async fn arrived(&mut self) {
         self.published
-            .add(join(std::mem::take(&mut self.producers)).await);
+            .add(collect_tallies(std::mem::take(&mut self.producers)).await);
         if self.consumers.is_some() {
             self.wait_until_all_received().await;
         }
@@ -167,7 +167,7 @@ impl Backlog {
         };
         let mut run = Run::start_producers(Arc::new(phase), producers);
         run.published
-            .add(join(std::mem::take(&mut run.producers)).await);
+            .add(collect_tallies(std::mem::take(&mut run.producers)).await);
         Ok(Self(run))
     }
 

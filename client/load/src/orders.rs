@@ -50,7 +50,7 @@ impl Orders {
     pub fn encode(&self, payload: Payload) -> Bytes {
         let mut body = BytesMut::with_capacity(HEAD_BYTES + self.tail_bytes);
         body.put_slice(OPENING);
-        for byte in payload.header() {
+        for byte in payload.encode_header() {
             body.put_slice(
                 &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
             );
@@ -62,7 +62,7 @@ impl Orders {
 }
 
 /// The binary header of a JSON body; `None` for any other body.
-pub(crate) fn header(body: &[u8]) -> Option<[u8; BYTES_MIN]> {
+pub(crate) fn parse_header(body: &[u8]) -> Option<[u8; BYTES_MIN]> {
     let digits = body.strip_prefix(OPENING)?.get(..2 * BYTES_MIN)?;
     let mut header = [0; BYTES_MIN];
     for (byte, pair) in header.iter_mut().zip(digits.chunks(2)) {

@@ -54,7 +54,7 @@ impl Payload {
     /// Encodes an incompressible body of `size` bytes, or [`BYTES_MIN`] if that is larger.
     pub fn encode(self, size: usize) -> Bytes {
         let mut body = BytesMut::with_capacity(size);
-        body.put_slice(&self.header());
+        body.put_slice(&self.encode_header());
         let begin = self.pool_index(POOL_BYTES.div_ceil(size.max(1))) * size;
         let mut rest = &NOISE[begin..];
         let mut left = size.saturating_sub(body.len());
@@ -67,7 +67,7 @@ impl Payload {
         body.freeze()
     }
 
-    pub(crate) fn header(self) -> [u8; BYTES_MIN] {
+    pub(crate) fn encode_header(self) -> [u8; BYTES_MIN] {
         let mut header = [0; BYTES_MIN];
         let mut rest = &mut header[..];
         rest.put_u32_le(self.producer);
@@ -84,7 +84,7 @@ impl Payload {
 
     /// Decodes the header of a random or a JSON body; `None` if the body is too short.
     pub fn decode(body: &[u8]) -> Option<Self> {
-        let of_json = crate::orders::header(body);
+        let of_json = crate::orders::parse_header(body);
         let body = of_json.as_ref().map_or(body, |header| header);
         let (producer, rest) = body.split_first_chunk::<4>()?;
         let (seq, rest) = rest.split_first_chunk::<8>()?;

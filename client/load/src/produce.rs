@@ -97,8 +97,8 @@ async fn send<P: Producer>(
     None
 }
 
-/// Acquires a permit, or returns false at the deadline. Usually one is free, and no timer is
-/// needed.
+/// Acquires a permit, or returns false at the deadline `to`. A permit is usually free, and no timer
+/// is needed then.
 async fn acquire_permit(semaphore: &Semaphore, to: Instant) -> bool {
     let permit = match semaphore.try_acquire() {
         Ok(permit) => Some(permit),

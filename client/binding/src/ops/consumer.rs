@@ -318,7 +318,7 @@ fn late_failures(failed: Vec<FailedSettle>) -> Reply {
 
 fn failures_reply(failed: impl IntoIterator<Item = (Lease, Error)>) -> Reply {
     let describe = |((position, token, partition), error): (Lease, Error)| {
-        let error = failure::describe(&error);
+        let error = failure::error_json(&error);
         json!({ "position": position, "token": token, "partition": partition, "error": error })
     };
     Reply::of(&failed.into_iter().map(describe).collect::<Value>())

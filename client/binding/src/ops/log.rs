@@ -24,9 +24,9 @@ const BY_POSITION: u64 = 1;
 #[serde(deny_unknown_fields)]
 pub(super) struct Page {
     id: u64,
-    /// The `number` of the last reply, or 0 at first. A reader that stays open between calls uses
-    /// it as a page counter. Other readers get [`BY_POSITION`] once the server has accepted the
-    /// start position.
+    /// The `number` of the last reply, or 0 in the first request. If the reader stays open between
+    /// calls, this counts its pages. Otherwise it is [`BY_POSITION`] once the server has accepted
+    /// the start position.
     number: u64,
     /// Where the page starts: the most recent `next` value that a reply contained.
     start: Start,

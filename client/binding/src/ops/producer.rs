@@ -94,7 +94,7 @@ pub(super) async fn publish(
                 it.duplicate,
                 partition,
             )),
-            (Err(error), _) => results.push(Published::Failed(failure::describe(&error))),
+            (Err(error), _) => results.push(Published::Failed(failure::error_json(&error))),
         }
     }
     Ok(Reply::of(&results))

@@ -31,7 +31,8 @@ pub(super) struct New {
     message: Outgoing,
 }
 
-/// Replies with the schedule that was put, with `null`, or with the list.
+/// Runs a schedule action. `Put` replies with the stored schedule, `Delete` with `null`, and `List`
+/// with all schedules.
 pub(super) async fn run(state: Arc<State>, action: Action, given: Bytes) -> Answer {
     let schedules = state.client.schedules();
     let mut data = Vec::new();
@@ -52,7 +53,7 @@ pub(super) async fn run(state: Arc<State>, action: Action, given: Bytes) -> Answ
                 skip_missed,
             };
             let queue = state.client.queue_with::<Bytes, _>(queue, content_type);
-            describe(
+            schedule_json(
                 &schedules
                     .put(&name, &cron, &queue, message.message(&given)?)
                     .await?,
@@ -65,14 +66,14 @@ pub(super) async fn run(state: Arc<State>, action: Action, given: Bytes) -> Answ
             let all = schedules.list().await?;
             let problems = schedules.problems().await?;
             all.iter()
-                .map(|one| describe(one, problems.get(&one.name), &mut data))
+                .map(|one| schedule_json(one, problems.get(&one.name), &mut data))
                 .collect()
         }
     };
     Ok(Reply::with(&value, data))
 }
 
-fn describe(schedule: &Schedule, problem: Option<&String>, data: &mut Vec<u8>) -> Value {
+fn schedule_json(schedule: &Schedule, problem: Option<&String>, data: &mut Vec<u8>) -> Value {
     let ms = |time: SystemTime| {
         time.duration_since(UNIX_EPOCH)
             .unwrap_or_default()

@@ -139,8 +139,8 @@ pub(super) enum Step {
         length: u64,
     },
     RequireHeld(Held),
-    /// Ties a transaction that a handler commits itself to its leases. Holds the worker's handle,
-    /// the job number and the first message's position.
+    /// Makes the commit require a job's leases. Used when a handler commits the transaction itself.
+    /// Holds the worker's handle, the job number and the first message's position.
     OfJob(u64, u64, Big),
 }
 
@@ -299,7 +299,7 @@ fn signal_run(
     Ok(tx.signal_run(&workflow, run, event, &value))
 }
 
-/// Ties the transaction to the leases of a handler's jobs.
+/// Makes the transaction commit only while a handler's jobs hold their leases.
 fn add_jobs(
     state: &State,
     tx: Transaction,

@@ -326,7 +326,8 @@ pub(super) enum Finished {
     Executed,
 }
 
-/// Reports a handler's result. Ignores a cancelled job. After an error the job is still running.
+/// Reports a handler's result, unless its job was cancelled. If this call fails, the job still
+/// counts as running.
 pub(super) fn finish(
     state: &State,
     (id, number, finished): (u64, u64, Finished),

@@ -26,13 +26,13 @@ async fn open_shop(client: &Client, stock: u64) -> Vec<Working> {
     start_workers(client)
 }
 
-async fn stock(client: &Client) -> u64 {
+async fn read_stock(client: &Client) -> u64 {
     let entry = client.kv().get(BOOK).await.unwrap().unwrap();
     entry.json::<Item>().unwrap().stock
 }
 
 /// The result of an order, or its error.
-async fn outcome(client: &Client, id: &str) -> Result<(), String> {
+async fn await_outcome(client: &Client, id: &str) -> Result<(), String> {
     checkout(client)
         .result(id)
         .await
@@ -46,13 +46,13 @@ async fn example_shop_sells_its_last_book_once() {
     let _workers = open_shop(&client, 1).await;
     let declined = place(&client, Some("declined"), "here").await.unwrap();
     assert!(
-        outcome(&client, &declined)
+        await_outcome(&client, &declined)
             .await
             .unwrap_err()
             .contains("declined")
     );
     let order = async || {
-        outcome(
+        await_outcome(
             &client,
             &place(&client, Some("4711"), "here").await.unwrap(),
         )
@@ -61,7 +61,7 @@ async fn example_shop_sells_its_last_book_once() {
     let (first, second) = tokio::join!(order(), order());
     assert_ne!(first.is_ok(), second.is_ok());
     assert!(first.and(second).unwrap_err().contains("sold out"));
-    assert_eq!(stock(&client).await, 0);
+    assert_eq!(read_stock(&client).await, 0);
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn example_shop_reminds_once_and_then_restocks_an_unpaid_order() {
     let _workers = open_shop(&client, 1).await;
     let unpaid = place(&client, None, "here").await.unwrap();
     let error = cluster
-        .skipping_time(outcome(&client, &unpaid))
+        .skipping_time(await_outcome(&client, &unpaid))
         .await
         .unwrap_err();
     assert!(error.contains("payment"), "{error}");
@@ -83,7 +83,7 @@ async fn example_shop_reminds_once_and_then_restocks_an_unpaid_order() {
         statuses,
         [Status::Reserved, Status::Reminded, Status::Cancelled]
     );
-    assert_eq!(stock(&client).await, 1);
+    assert_eq!(read_stock(&client).await, 1);
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn example_shop_ships_a_corrected_order_and_reports_it_at_night() {
     let why = format!("order {nowhere}, attempt 3 in {PARCELS}: there is no address");
     assert_eq!(describe(&letter), why);
     assert_eq!(correct(&client, letter, "there").await.unwrap(), 1);
-    outcome(&client, &nowhere).await.unwrap();
+    await_outcome(&client, &nowhere).await.unwrap();
 
     let night: SystemTime = set_up(&client).await.unwrap().next.unwrap();
     cluster

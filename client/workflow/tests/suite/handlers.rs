@@ -9,7 +9,7 @@ use quorate_testing::TestCluster;
 use quorate_workflow::{Item, Order, QUOTES, Report, quote, report, set_up, ship};
 
 /// A shop with one book in stock, and order 7 with this address.
-async fn shop(address: &str) -> (TestCluster, Client) {
+async fn start_shop(address: &str) -> (TestCluster, Client) {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     set_up(&client).await.unwrap();
@@ -39,14 +39,14 @@ fn job<T>(client: &Client, value: T) -> Job<T> {
 
 #[tokio::test]
 async fn example_shop_ships_no_order_without_an_address() {
-    let (_cluster, client) = shop("").await;
+    let (_cluster, client) = start_shop("").await;
     let refused = ship(job(&client, 7)).await.err().unwrap();
     assert_eq!(refused.to_string(), "there is no address");
 }
 
 #[tokio::test]
 async fn example_shop_nightly_report_counts_orders_shipped_before_its_scheduled_time() {
-    let (_cluster, client) = shop("1 Quay Street").await;
+    let (_cluster, client) = start_shop("1 Quay Street").await;
     ship(job(&client, 7)).await.unwrap().commit().await.unwrap();
     let asked = |due: &str| {
         let message =
@@ -63,7 +63,7 @@ async fn example_shop_nightly_report_counts_orders_shipped_before_its_scheduled_
 /// A reply commits with the acknowledgement, so the job needs a real delivery.
 #[tokio::test]
 async fn example_shop_replies_to_a_price_request() {
-    let (_cluster, client) = shop("").await;
+    let (_cluster, client) = start_shop("").await;
     let quotes = client.queue::<String>(QUOTES);
     let mut consumer = quotes.consumer().attach().await.unwrap();
     let mut answer = async || {

@@ -6,7 +6,7 @@ use std::process::Command;
 use quorate_testing::TestCluster;
 
 /// Splits into lines without digits, since the date changes every day.
-fn lines(text: &str) -> Vec<String> {
+fn lines_without_digits(text: &str) -> Vec<String> {
     text.lines()
         .map(|line| line.replace(|c: char| c.is_ascii_digit(), ""))
         .collect()
@@ -26,5 +26,8 @@ async fn example_output_matches_the_readme() {
     let (_, after) = include_str!("../../README.md")
         .split_once("```text\n")
         .unwrap();
-    assert_eq!(lines(&shown), lines(after.split_once("```").unwrap().0));
+    assert_eq!(
+        lines_without_digits(&shown),
+        lines_without_digits(after.split_once("```").unwrap().0)
+    );
 }
