@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::consumer::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Reason};
-use crate::message_status::{MessageStatus, read};
+use crate::message_status::{MessageStatus, await_status};
 use crate::queue::Queue;
 use crate::transaction::Transaction;
 
@@ -44,7 +44,7 @@ impl<T, C> Queue<T, C> {
         id: &str,
         at_most: Duration,
     ) -> Result<Option<MessageStatus>, Error> {
-        read(&self.core().calls, self.name(), subscription, id, at_most).await
+        await_status(&self.core().calls, self.name(), subscription, id, at_most).await
     }
 
     /// Cancels the message with this id in every subscription that has not finished with it. A

@@ -224,9 +224,10 @@ impl Cluster {
     /// among those with healthy disks. Returns the new leader's name once it has taken over.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is not a
-    /// voter or does not take over in time; [`Error::NoLeader`]; [`Error::Unknown`] if no leader
-    /// was known: check the current leader before retrying.
+    /// - [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is not a
+    ///   voter or does not take over in time.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`] if no leader was known: check the current leader before retrying.
     pub async fn transfer_leader(&self, to: Option<&str>) -> Result<String, Error> {
         let seen = self.members().await?;
         let leader = seen
@@ -278,9 +279,11 @@ impl Cluster {
     /// [`Error::OutOfTime`].
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `QUORUM_AT_RISK` if too few other
-    /// members are reachable to form a quorum; [`Error::NoLeader`]; [`Error::Unknown`], with reason
-    /// `UNKNOWN_MEMBER` if an earlier attempt of this call may have removed the member.
+    /// - [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `QUORUM_AT_RISK` if too few other
+    ///   members are reachable to form a quorum.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`], with reason `UNKNOWN_MEMBER` if an earlier attempt of this call may
+    ///   have removed the member.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
         let request = v1::RemoveMemberRequest {
             name: name.to_owned(),

@@ -210,10 +210,12 @@ impl Copying {
     /// Copies up to the end of the source queue.
     ///
     /// # Errors
-    /// [`Error::Config`] if source and target are the same or the rate is 0; [`Error::Refused`]
-    /// with reason `UNKNOWN_QUEUE`, or `PRECONDITION_FAILED` if a concurrent run uses the same
-    /// progress key; the errors of [`Transaction::commit`]. Running again never copies a message
-    /// twice.
+    /// - [`Error::Config`] if source and target are the same or the rate is 0.
+    /// - [`Error::Refused`] with reason `UNKNOWN_QUEUE`, or `PRECONDITION_FAILED` if a concurrent
+    ///   run uses the same progress key.
+    /// - The errors of [`Transaction::commit`].
+    ///
+    /// Running again never copies a message twice.
     pub async fn run(&mut self) -> Result<(), Error> {
         self.run_until(std::future::pending::<()>()).await.map(drop)
     }

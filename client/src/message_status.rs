@@ -149,7 +149,7 @@ impl MessageStatus {
 }
 
 /// Waits up to `at_most` until the message is finished or parked.
-pub(crate) async fn read(
+pub(crate) async fn await_status(
     calls: &Caller,
     queue: &str,
     subscription: &str,

@@ -96,9 +96,12 @@ impl Moving {
     /// positions needs a client that is bound to one partition.
     ///
     /// # Errors
-    /// [`Error::Config`] if source and target are the same and the body is unchanged (redrive
-    /// instead); [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; the
-    /// errors of [`Transaction::commit`]. Messages that were not moved stay parked.
+    /// - [`Error::Config`] if source and target are the same and the body is unchanged (redrive
+    ///   instead).
+    /// - [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`.
+    /// - The errors of [`Transaction::commit`].
+    ///
+    /// Messages that were not moved stay parked.
     pub async fn run(&mut self) -> Result<(), Error> {
         if self.from == self.to && self.body.is_none() {
             return Err(Error::Config(

@@ -208,9 +208,13 @@ impl Namespaces {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `INVALID`, `PERMISSION_DENIED` or
-    /// `LIMIT_REACHED`; [`Error::OutOfTime`] if no partition was added within the client's timeout;
-    /// [`Error::NoLeader`]; [`Error::Unknown`]. The partitions that were added remain.
+    /// - [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `INVALID`, `PERMISSION_DENIED` or
+    ///   `LIMIT_REACHED`.
+    /// - [`Error::OutOfTime`] if no partition was added within the client's timeout.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`].
+    ///
+    /// The partitions that were added remain.
     pub async fn add_partitions(
         &self,
         name: &str,

@@ -204,9 +204,9 @@ impl Router {
         self.current_router().no_leader_error(started)
     }
 
-    /// Starts refreshing the member list. Use it only after a request has succeeded; otherwise the
-    /// refresh would retry a wrong password forever. The first router is refreshed too, because new
-    /// routers copy its addresses.
+    /// Starts refreshing the member list. Call it only after a request has succeeded; otherwise the
+    /// refresh would retry a wrong password forever. This also refreshes the client's initial
+    /// `ShardRouter`, because new routers copy their addresses from it.
     fn refresh_members_periodically(&self) {
         self.shared.first.refresh_members_periodically();
         self.current_router().refresh_members_periodically();

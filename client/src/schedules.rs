@@ -108,8 +108,10 @@ impl Schedules {
     /// to the queue; see [`Schedules::problems`].
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED` or
-    /// `NO_SPACE`; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
+    /// - [`Error::Refused`] with reason `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED` or
+    ///   `NO_SPACE`.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`], which is safe to retry.
     pub async fn put<T, C: Codec<T>>(
         &self,
         name: &str,

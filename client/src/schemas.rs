@@ -121,11 +121,12 @@ impl Schemas {
     /// startup.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `INVALID`, `INCOMPATIBLE_SCHEMA`, `PERMISSION_DENIED`,
-    /// `QUOTA_REACHED` or `NO_SPACE`; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to
-    /// retry.
+    /// - [`Error::Refused`] with reason `INVALID`, `INCOMPATIBLE_SCHEMA`, `PERMISSION_DENIED`,
+    ///   `QUOTA_REACHED` or `NO_SPACE`.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`], which is safe to retry.
     pub async fn register(&self, subject: &str, schema: &Schema) -> Result<SchemaVersion, Error> {
-        self.add(subject, schema, None).await
+        self.add_version(subject, schema, None).await
     }
 
     /// Adds a schema under the version number and schema id that it had in another registry,
@@ -149,10 +150,12 @@ impl Schemas {
             id,
             deleted,
         };
-        self.add(subject, schema, Some(import)).await.map(drop)
+        self.add_version(subject, schema, Some(import))
+            .await
+            .map(drop)
     }
 
-    async fn add(
+    async fn add_version(
         &self,
         subject: &str,
         schema: &Schema,

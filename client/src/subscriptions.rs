@@ -40,9 +40,10 @@ impl Subscriptions {
     /// regardless of its progress.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID`, `SUBSCRIPTION_EXISTS` (with
-    /// different settings), `OUT_OF_RANGE` (the start position) or `LIMIT_REACHED`;
-    /// [`Error::NoLeader`]; [`Error::Unknown`].
+    /// - [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID`, `SUBSCRIPTION_EXISTS` (with
+    ///   different settings), `OUT_OF_RANGE` (the start position) or `LIMIT_REACHED`.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`].
     pub async fn create(
         &self,
         name: &str,

@@ -235,9 +235,10 @@ impl Users {
     /// Creates a user.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`,
-    /// `LIMIT_REACHED`, or `LAST_ADMIN` if the first user is not an administrator;
-    /// [`Error::NoLeader`]; [`Error::Unknown`].
+    /// - [`Error::Refused`] with reason `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`,
+    ///   `LIMIT_REACHED`, or `LAST_ADMIN` if the first user is not an administrator.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`].
     pub async fn create(&self, name: &str, user: NewUser) -> Result<(), Error> {
         let token = user
             .token

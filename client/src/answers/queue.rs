@@ -213,7 +213,11 @@ impl QueueDetails {
     }
 
     /// Adds the statistics of one partition.
-    pub(crate) fn add(&mut self, partition: u32, stat: Result<Option<QueueStat>, Error>) {
+    pub(crate) fn add_partition_stat(
+        &mut self,
+        partition: u32,
+        stat: Result<Option<QueueStat>, Error>,
+    ) {
         match stat {
             Ok(Some(stat)) if self.unavailable.is_empty() => {
                 self.queue.stat = Some(self.queue.stat.unwrap_or_default().plus(stat));

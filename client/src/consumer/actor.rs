@@ -143,7 +143,7 @@ impl Actor {
                 Some(stream) => stream,
                 None => match self.reattach().await {
                     Ok(stream) => stream,
-                    Err(error) => return self.end(&error, true).await,
+                    Err(error) => return self.shut_down(&error, true).await,
                 },
             };
             self.shared.on_attached(&stream.attached, stream.asked);
@@ -159,8 +159,8 @@ impl Actor {
                 End::Reconnect { pause: true } => {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
-                End::Fatal(error) => return self.end(&error, true).await,
-                End::Over => return self.end(&Error::Closed("consumer"), false).await,
+                End::Fatal(error) => return self.shut_down(&error, true).await,
+                End::Over => return self.shut_down(&Error::Closed("consumer"), false).await,
             }
         }
     }
@@ -184,7 +184,7 @@ impl Actor {
             let may_read = is_awaited || self.shared.has_capacity(self.opener.attach.credit);
             tokio::select! {
                 biased;
-                response = limit::read(&mut stream.responses, self.limit.as_deref(), is_awaited),
+                response = limit::read_response(&mut stream.responses, self.limit.as_deref(), is_awaited),
                     if may_read => {
                     // A response proves that the leader is alive, however slow the link, so stop
                     // looking for a new one.
@@ -209,7 +209,7 @@ impl Actor {
                         let last = tokio::time::timeout(SILENCE, stream.responses.message()).await;
                         return self.on_stream_end(&stream, &last.unwrap_or(Ok(None)));
                     };
-                    permit.send(v1::ReceiveRequest { request: self.next() });
+                    permit.send(v1::ReceiveRequest { request: self.next_request() });
                 }
                 () = self.shared.capacity_freed(), if !may_read => {}
                 moved = &mut probe => if moved {
@@ -228,7 +228,7 @@ impl Actor {
                 }
                 () = &mut sync => sync.as_mut().reset(self.sync_clock_if_due(ask)),
                 _ = tick.tick(), if !self.todo.is_idle() => {
-                    if let Err(late) = self.expire() {
+                    if let Err(late) = self.fail_overdue() {
                         return End::Fatal(late);
                     }
                     let owes = self.todo.settles.has_sent() || self.todo.detach_sent;
@@ -253,12 +253,12 @@ impl Actor {
     }
 
     /// Fails the requests whose deadline has passed.
-    fn expire(&mut self) -> Result<(), Error> {
+    fn fail_overdue(&mut self) -> Result<(), Error> {
         let late = || Error::OutOfTime {
             waited: self.timeout,
             last: "no response from the leader".into(),
         };
-        self.todo.expire(&late, &self.shared);
+        self.todo.fail_overdue(&late, &self.shared);
         if self.todo.detach_is_late() {
             Err(late())
         } else {
@@ -266,8 +266,8 @@ impl Actor {
         }
     }
 
-    fn next(&mut self) -> Option<Request> {
-        let mut next = self.todo.next();
+    fn next_request(&mut self) -> Option<Request> {
+        let mut next = self.todo.next_request();
         if let Some(Request::Settle(settle)) = &mut next {
             settle.with_next &=
                 !self.todo.is_awaited() && self.shared.has_spare_credit(self.opener.attach.credit);
@@ -350,9 +350,9 @@ impl Actor {
                 Verdict::Final(error) => match error.reason() {
                     Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.on_detached(),
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
-                    // The session name is random, so the session can only have been fenced by a
-                    // delayed attach from this client. An ended session restarts under the same
-                    // name, without its leases.
+                    // Reconnect in all these cases. The session name is random, so only a delayed
+                    // attach from this client can have fenced the session. If the session has
+                    // ended, it restarts under the same name, without its leases.
                     Some(
                         Reason::UnknownConsumer
                         | Reason::ConsumerFenced
@@ -388,7 +388,7 @@ impl Actor {
                     result = &mut attaching => break result,
                     _ = tick.tick(), if !self.todo.is_idle() => {
                         let late = || self.opener.router.no_leader_error(started);
-                        self.todo.expire(&late, &self.shared);
+                        self.todo.fail_overdue(&late, &self.shared);
                         if self.todo.detach_is_late() {
                             return Err(late());
                         }
@@ -426,7 +426,7 @@ impl Actor {
     }
 
     /// Closes the inbox and fails all outstanding requests.
-    async fn end(&mut self, error: &Error, report: bool) {
+    async fn shut_down(&mut self, error: &Error, report: bool) {
         close_and_take(&mut self.inbox, &mut self.taken).await;
         self.todo
             .queue_commands(&mut self.taken, &mut self.opener.attach);
@@ -470,7 +470,7 @@ impl PendingRequests {
         }
     }
 
-    fn next(&mut self) -> Option<Request> {
+    fn next_request(&mut self) -> Option<Request> {
         if let Some(credit) = self.credit.take() {
             return Some(Request::Credit(v1::Credit { credit }));
         }
@@ -507,8 +507,8 @@ impl PendingRequests {
         self.settles.is_empty() && self.detaching.is_none()
     }
 
-    fn expire(&mut self, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
-        self.settles.expire(Instant::now(), error, shared);
+    fn fail_overdue(&mut self, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
+        self.settles.fail_overdue(Instant::now(), error, shared);
     }
 
     fn detach_is_late(&self) -> bool {

@@ -101,17 +101,17 @@ pub(super) struct State {
     /// Whether messages are acknowledged before delivery. If so, the buffer is kept when a stream
     /// is lost.
     pub(super) auto_ack: bool,
-    /// Retried, released or parked messages, by token, in `total` and `key` order. Each stays here
-    /// until the server reports the leases revoked with it. Later messages in the same order are
-    /// withheld meanwhile.
+    /// The messages that were retried, released or parked, by token. Used only in `total` and `key`
+    /// order, where the server then revokes the leases of the messages ordered behind them. Those
+    /// later messages are withheld until the server reports the revocation.
     pub(super) returned: BTreeMap<u64, Returned>,
     /// Held leases that have expired, by token. Later messages in the same order are withheld,
     /// because their leases are about to be revoked.
     overdue: BTreeMap<u64, Overdue>,
     /// No held lease expires before this time.
     next_expiry: Option<Instant>,
-    /// Keys whose next message waits until the previous one has been processed. In `total` order,
-    /// the empty key stands for all.
+    /// The keys that have a message in processing. The next message with such a key must wait. In
+    /// `total` order, the empty key stands for all messages.
     pub(super) busy: BTreeSet<Bytes>,
     /// Estimate of the cluster time; `None` before the first attach.
     pub(super) lease_clock: Option<LeaseClock>,
@@ -204,8 +204,8 @@ impl State {
         matches!(self.order, v1::Order::Total | v1::Order::Key)
     }
 
-    /// Whether `waiting` is blocked by an earlier message in the same order. That message may be in
-    /// `returned`, have an expired lease, or still be in processing.
+    /// Whether `waiting` is blocked by an earlier message in the same order. An earlier message
+    /// blocks it while it is in `returned`, has an expired lease, or is still being processed.
     fn is_blocked(&self, waiting: &Prefetched) -> bool {
         let behind =
             |position: u64, of: &Bytes| position < waiting.delivery.position && *of == waiting.key;

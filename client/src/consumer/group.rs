@@ -271,7 +271,7 @@ impl Group {
 
     /// Redistributes credit among the partitions when there is too little for all. Returns true if
     /// the caller should repeat the call soon, even without a change in load.
-    pub(super) fn balance(&self) -> bool {
+    pub(super) fn rebalance_credit(&self) -> bool {
         let state = &mut *self.state.lock();
         let only_first = state.sessions[0].common.shared.holds_others();
         if state.turns.set_only_first(only_first) {
@@ -485,7 +485,7 @@ impl State {
     fn on_delivery_taken(&mut self, index: usize) {
         self.next = index + 1;
         // Withdraw the partition's credit before the application can settle the message. Otherwise
-        // this partition would deliver again, ahead of those waiting for credit.
+        // this partition would deliver again, ahead of the partitions that are waiting for credit.
         if self.turns.is_scarce() && self.turns.on_message_taken(index) {
             self.sessions[index].set_credit(0);
         }

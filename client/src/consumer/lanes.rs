@@ -31,7 +31,7 @@ impl Drop for Stalled {
 impl<T> Delivery<T> {
     /// Marks `leases` leases in this delivery's partition as stalled on a slow commit. That
     /// partition then delivers nothing while the application holds `held_max` of its leases.
-    pub(crate) fn stall(&self, leases: usize, held_max: usize) -> Stalled {
+    pub(crate) fn mark_stalled(&self, leases: usize, held_max: usize) -> Stalled {
         let shared = self.lease.shared();
         shared.begin_stall(leases, held_max);
         Stalled(shared.clone(), leases)
@@ -39,7 +39,7 @@ impl<T> Delivery<T> {
 
     /// Blocks the messages ordered behind this delivery until [`Lane::vacate`]; `None` if it is
     /// unordered.
-    pub(crate) fn occupy(&self) -> Option<Lane> {
+    pub(crate) fn occupy_lane(&self) -> Option<Lane> {
         let shared = self.lease.shared();
         shared
             .occupy_lane(&self.meta.key)

@@ -38,7 +38,7 @@ impl AsRef<[u8]> for Charged {
 }
 
 /// The next response. Cancel safe.
-pub(super) async fn read(
+pub(super) async fn read_response(
     responses: &mut Streaming<v1::ReceiveResponse>,
     limit: Option<&dyn BufferLimit>,
     is_awaited: bool,

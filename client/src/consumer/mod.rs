@@ -208,10 +208,12 @@ impl<T, C> ConsumerBuilder<T, C> {
     /// Attaches to the subscription.
     ///
     /// # Errors
-    /// [`Error::Config`] if a setting is out of range; [`Error::Refused`] with reason
-    /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID` or `LIMIT_REACHED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`] if the response was lost, in which case any session that was created
-    /// times out.
+    /// - [`Error::Config`] if a setting is out of range.
+    /// - [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID` or
+    ///   `LIMIT_REACHED`.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`] if the response was lost, in which case any session that was created
+    ///   times out.
     pub async fn attach(self) -> Result<Consumer<T, C>, Error> {
         if self.credit > CREDIT_MAX {
             return Err(Error::Config(format!(

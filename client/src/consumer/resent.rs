@@ -1,6 +1,7 @@
-//! Filters stale redeliveries. The server resends a resumed session's leases, and a transaction on
-//! another stream may acknowledge one while its redelivery is in flight or buffered. The
-//! application must not see that redelivery.
+//! Filters out redeliveries of messages that are already acknowledged. When a session resumes, the
+//! server redelivers its leased messages. A transaction on another stream may acknowledge one of
+//! them while the redelivery is in flight or buffered. The application must not see that
+//! redelivery.
 
 use std::collections::BTreeSet;
 

@@ -244,7 +244,7 @@ impl Settles {
                 v1::Outcome::Extend => {}
                 _ => done += u64::from(result.is_ok() && !item.quiet),
             }
-            finish(item, result, shared);
+            complete_item(item, result, shared);
         }
         // Update the deadlines before replying, so that the callers see them.
         if !extended.is_empty() {
@@ -256,7 +256,7 @@ impl Settles {
             );
             extended
                 .into_iter()
-                .for_each(|(_, item)| finish(item, Ok(()), shared));
+                .for_each(|(_, item)| complete_item(item, Ok(()), shared));
         }
         shared.add_settled(done);
         shared.forget_all(tokens.into_iter());
@@ -279,7 +279,7 @@ impl Settles {
     }
 
     /// Fails the settles whose deadline has passed.
-    pub(super) fn expire(
+    pub(super) fn fail_overdue(
         &mut self,
         now: Instant,
         error: &dyn Fn() -> Error,
@@ -307,7 +307,7 @@ impl Settles {
             late.extend(over);
         }
         for item in late {
-            fail(item, error, shared);
+            fail_item(item, error, shared);
         }
     }
 
@@ -315,7 +315,7 @@ impl Settles {
     pub(super) fn fail(&mut self, error: &Error, shared: &SessionBuffer) {
         self.requeue_unanswered();
         for item in std::mem::take(&mut self.waiting) {
-            fail(item, &|| error.clone(), shared);
+            fail_item(item, &|| error.clone(), shared);
         }
     }
 }
@@ -341,7 +341,7 @@ fn rejections_by_token<'a>(
     found
 }
 
-fn fail(item: Item, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
+fn fail_item(item: Item, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
     let error = match item.uncertain {
         true => Error::SettleUnknown {
             position: item.position,
@@ -352,7 +352,7 @@ fn fail(item: Item, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
     if item.outcome != v1::Outcome::Extend {
         shared.forget(token);
     }
-    finish(item, Err(error), shared);
+    complete_item(item, Err(error), shared);
 }
 
 /// Converts a settle's rejection to an error. A resent settle may be rejected as stale just because
@@ -372,7 +372,7 @@ fn rejection_error(item: &Item, wire: Option<v1::Refusal>, shared: &SessionBuffe
     }
 }
 
-fn finish(item: Item, result: Result<(), Error>, shared: &SessionBuffer) {
+fn complete_item(item: Item, result: Result<(), Error>, shared: &SessionBuffer) {
     match &result {
         _ if item.outcome == v1::Outcome::Extend => {}
         Err(Error::StaleLease { .. }) if item.quiet => shared.on_release_rejected(item.token),

@@ -194,7 +194,7 @@ fn pending_settlements_time_out() {
     settles.next();
     let (waiting, mut unsent) = item(2, 12, Ack);
     settles.push(waiting);
-    settles.expire(Instant::now(), &|| Error::Closed("consumer"), &shared);
+    settles.fail_overdue(Instant::now(), &|| Error::Closed("consumer"), &shared);
     assert_matches!(
         answers[0].try_recv().unwrap(),
         Err(Error::SettleUnknown { position: 1 })
@@ -256,7 +256,7 @@ async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_
     );
     let asked = settles.next().unwrap();
     assert!(asked.ranges.is_empty() && settles.next().is_none());
-    settles.expire(Instant::now(), &|| Error::Closed("consumer"), &shared);
+    settles.fail_overdue(Instant::now(), &|| Error::Closed("consumer"), &shared);
     settles.request_time();
     assert!(!settles.wants_time(), "it is asked for");
     assert!(settles.on_settled(

@@ -38,7 +38,7 @@ impl Signal {
 
     /// Waits for a change in load or partition count. Returns the new partition count, if a session
     /// reported one.
-    pub(super) async fn changed(&self) -> Option<u32> {
+    pub(super) async fn wait_for_change(&self) -> Option<u32> {
         self.notify.notified().await;
         Some(self.raised.swap(0, Ordering::Relaxed)).filter(|partitions| *partitions > 0)
     }

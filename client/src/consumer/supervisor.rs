@@ -1,4 +1,5 @@
-//! Background task of a consumer: finds added partitions, and moves scarce credit between them.
+//! Background task of a consumer: finds added partitions, and rotates the credit among the
+//! partitions when there is too little for all.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use super::signal::Signal;
 use crate::calls::Caller;
 use crate::partitioned::{recount, recount_at};
 
-/// How often to rebalance scarce credit while any of it is in use.
+/// How often to rebalance credit that is in use, while there is too little for all partitions.
 const TICK: Duration = Duration::from_millis(50);
 
 /// Tracks the queue's partition count and rebalances credit among the partitions, until aborted.
@@ -30,11 +31,11 @@ pub(super) async fn run(group: Arc<Group>, signal: Arc<Signal>, calls: Caller, q
             };
             counting = Box::pin(count).fuse();
         }
-        let is_timed = group.balance();
+        let is_timed = group.rebalance_credit();
         tokio::select! {
             biased;
             counted = &mut counting => counted.into_iter().for_each(|partitions| group.resize(partitions)),
-            raised = signal.changed() => {
+            raised = signal.wait_for_change() => {
                 if let Some(partitions) = raised.filter(|partitions| *partitions > group.partitions()) {
                     group.resize(partitions);
                     // Cancel any count request in flight, since it may return an older value.

@@ -2,7 +2,7 @@
 //!
 //! A call first goes out as for an unpartitioned queue. If the queue has partitions, the server
 //! refuses it and says how many, so unpartitioned queues cost no extra call. Producers, consumers
-//! and readers keep one session for each partition in their own modules.
+//! and readers have one session per partition; their own modules manage those sessions.
 
 mod closing;
 mod turns;
@@ -77,7 +77,11 @@ pub(crate) fn lacks_definition(error: &Error) -> bool {
 
 /// Reads a queue's partition count. Returns 0 if the queue is not partitioned, or if the server is
 /// too old to support partitions.
-pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Result<u32, Error> {
+pub(crate) async fn read_partition_count(
+    calls: &Caller,
+    queue: &str,
+    deadline: Instant,
+) -> Result<u32, Error> {
     let namespace = calls.namespace();
     let name = queue.into();
     let request = v1::ShowQueueRequest {
@@ -102,11 +106,15 @@ pub(crate) fn recount_at(partitions: u32) -> Instant {
         }
 }
 
-/// Best-effort [`count`], with a short timeout.
+/// Best-effort [`read_partition_count`], with a short timeout.
 pub(crate) async fn recount(calls: &Caller, queue: &str) -> Option<u32> {
-    Box::pin(count(calls, queue, Instant::now() + RECOUNT_TIMEOUT))
-        .await
-        .ok()
+    Box::pin(read_partition_count(
+        calls,
+        queue,
+        Instant::now() + RECOUNT_TIMEOUT,
+    ))
+    .await
+    .ok()
 }
 
 /// Cached partition counts by queue, for the few operations that must know them in advance.
@@ -122,11 +130,11 @@ impl Counts {
                 // Leave most of the timeout to the operation itself, even while partition 0 is
                 // down.
                 let deadline = Instant::now() + RECOUNT_TIMEOUT.min(calls.timeout / 4);
-                Box::pin(count(&calls.unbound(), queue, deadline))
+                Box::pin(read_partition_count(&calls.unbound(), queue, deadline))
                     .await
                     .unwrap_or(partitions)
             }
-            None => match count(&calls.unbound(), queue, calls.deadline()).await {
+            None => match read_partition_count(&calls.unbound(), queue, calls.deadline()).await {
                 Ok(partitions) => partitions,
                 Err(error) if error.is_no_leader() || error.is_out_of_time() => return Err(error),
                 // Ignore the error. If the queue or a permission is missing, the caller's own

@@ -173,7 +173,7 @@ impl Actor {
                 return End::Reopen { pause: false };
             }
             if self.closing.is_some() && self.ledger.is_empty() {
-                return self.finish(stream).await;
+                return self.close_session(stream).await;
             }
             let hold = self.ledger.unanswered() > 0 && buggify("client/actor/hold_back");
             let lingers = self.set_timer(timer.as_mut(), used);
@@ -203,7 +203,7 @@ impl Actor {
                         return self.on_stream_end(&stream, &last);
                     };
                     used = Instant::now();
-                    if let Some(batch) = self.ledger.next(&self.queue) {
+                    if let Some(batch) = self.ledger.next_batch(&self.queue) {
                         permit.send(v1::PublishRequest {
                             request: Some(compressor.encode_batch(batch)),
                         });
@@ -395,7 +395,7 @@ impl Actor {
     }
 
     /// Ends the session on the server.
-    async fn finish(&mut self, stream: Stream) -> End {
+    async fn close_session(&mut self, stream: Stream) -> End {
         let Some(closing) = self.closing.as_mut() else {
             return End::Closed;
         };
@@ -449,9 +449,9 @@ impl Actor {
         End::Closed
     }
 
-    /// Reopens the session if it was fenced, and treats other errors as fatal. A delayed open
-    /// request from this same producer can fence the session. The reopen fails only if another
-    /// producer really took over.
+    /// Reopens the session if it was fenced, and treats other errors as fatal. Fencing need not be
+    /// fatal, because a delayed open request from this same producer can cause it. The reopen fails
+    /// only if another producer really took over.
     fn on_session_lost(error: Error) -> End {
         match error.reason() {
             Some(Reason::ProducerFenced) => End::Reopen { pause: true },

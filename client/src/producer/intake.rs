@@ -56,7 +56,7 @@ impl Intake {
     pub(super) fn submit(&self, meta: Meta, body: Bytes) -> Submitted<'_> {
         let now = Instant::now();
         let routed = self.sessions.routing.try_read().ok().map(|routing| Routed {
-            choice: self.sessions.choose(&meta, now),
+            choice: self.sessions.choose_session(&meta, now),
             _routing: routing,
         });
         match routed {
@@ -78,14 +78,14 @@ impl Intake {
             Some(routed) => routed,
             None => Routed {
                 _routing: unconstrained(self.sessions.routing.read()).await,
-                choice: self.sessions.choose(meta, Instant::now()),
+                choice: self.sessions.choose_session(meta, Instant::now()),
             },
         };
         while routed.awaits_connection(Instant::now())
             && !self.sessions.await_connected(&routed.choice.session).await
         {
             self.sessions.open_all();
-            routed.choice = self.sessions.choose(meta, Instant::now());
+            routed.choice = self.sessions.choose_session(meta, Instant::now());
         }
         routed
     }
@@ -107,7 +107,7 @@ impl Intake {
             return Either::Left(ready(Err(Error::Encode(problem))));
         }
         let (_, window_bytes) = self.sessions.settings.limits.window;
-        let share = ledger::bytes(&message).min(window_bytes) as u32;
+        let share = ledger::message_size(&message).min(window_bytes) as u32;
         if routed.choice.session.shared.try_reserve(share) {
             return Either::Left(ready(self.enqueue(&routed, message, share, now)));
         }

@@ -1,8 +1,8 @@
 //! Spreads messages without a key over the partitions that are neither down nor full.
 //!
-//! A message that was sent to a silent partition may be stored there, so it cannot move. A session
-//! therefore gets keyless messages only once it is connected. A message that a full partition
-//! rejects was not stored, so it can go to another one.
+//! A partition that does not respond may still have stored a message, so the message cannot be
+//! resent elsewhere. A session therefore gets keyless messages only once it is connected. A message
+//! that a full partition rejects was not stored, so it can go to another one.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -31,12 +31,12 @@ pub(super) struct Item {
 impl Item {
     /// Approximate size in memory and on the wire, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        bytes(&self.message)
+        message_size(&self.message)
     }
 }
 
 /// The approximate size of an encoded message in memory and on the wire, in bytes.
-pub(super) fn bytes(message: &Bytes) -> usize {
+pub(super) fn message_size(message: &Bytes) -> usize {
     size_of::<Item>() + message.len()
 }
 
@@ -185,7 +185,7 @@ impl Ledger {
     }
 
     /// The next batch to send on this stream; `None` if all were sent.
-    pub(super) fn next(&mut self, queue: &str) -> Option<v1::PublishBatch> {
+    pub(super) fn next_batch(&mut self, queue: &str) -> Option<v1::PublishBatch> {
         if self.sent == self.batches.len() {
             let batch = self.form_batch()?;
             self.batches.push_back(batch);
@@ -408,7 +408,7 @@ impl Ledger {
     }
 
     /// Reports an unknown outcome for batches that are stored but not yet relayed to their
-    /// partition. These are the oldest batch, for which the server returned the error, and all
+    /// partition. This covers the oldest batch, which got the error `cause`. It also covers all
     /// batches stored before the session was last opened.
     pub(super) fn fail_in_transit(&mut self, cause: &Error) {
         let last = self

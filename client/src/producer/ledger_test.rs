@@ -47,7 +47,7 @@ fn ledger_with(batch_messages: usize, bodies: &[&str]) -> (Ledger, Vec<Answer>) 
 
 fn drain_batches(ledger: &mut Ledger) -> Vec<(u64, Vec<String>)> {
     let text = |message: &Bytes| String::from_utf8(message.to_vec()).unwrap();
-    std::iter::from_fn(|| ledger.next("q"))
+    std::iter::from_fn(|| ledger.next_batch("q"))
         .map(|batch| (batch.first_seq, batch.messages.iter().map(text).collect()))
         .collect()
 }
@@ -179,7 +179,7 @@ fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
 #[test]
 fn producer_failure_reports_an_unknown_outcome_only_for_messages_already_sent() {
     let (mut ledger, mut answers) = ledger_with(1, &["a", "b"]);
-    ledger.next("q");
+    ledger.next_batch("q");
     ledger.fail(&Error::Closed("producer"));
     assert_matches!(answers[0].try_recv().unwrap(), Err(Error::Unknown { .. }));
     assert_matches!(answers[1].try_recv().unwrap(), Err(Error::Closed(_)));
@@ -227,12 +227,12 @@ fn partial_batch_lingers_until_it_is_full_or_a_caller_awaits_confirmation() {
     );
     ledger.push(item("c").0);
     assert_eq!(ledger.lingers_until(), None, "it is full");
-    ledger.next("q").expect("a batch");
+    ledger.next_batch("q").expect("a batch");
     ledger.push(item("d").0);
     assert!(ledger.lingers_until().is_some());
     ledger.skip_linger();
     assert_eq!(ledger.lingers_until(), None);
-    ledger.next("q").expect("a batch");
+    ledger.next_batch("q").expect("a batch");
     ledger.push(item("e").0);
     assert!(ledger.lingers_until().is_some(), "who came later waits");
     ledger.rewind(0);

@@ -165,7 +165,7 @@ impl<T, C> ProducerBuilder<T, C> {
         self
     }
 
-    fn check(&self) -> Result<(), Error> {
+    fn check_settings(&self) -> Result<(), Error> {
         let bad = |text: &str| Err(Error::Config(text.to_owned()));
         match self {
             _ if !(1..=PRODUCER_WINDOW_MAX).contains(&self.window) => {
@@ -188,11 +188,13 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
     /// Opens the session.
     ///
     /// # Errors
-    /// [`Error::Config`] if a setting is out of range; [`Error::Refused`] with reason `INVALID`,
-    /// `UNKNOWN_NAMESPACE` or `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`] if the
-    /// response was lost, in which case any session that was created expires.
+    /// - [`Error::Config`] if a setting is out of range.
+    /// - [`Error::Refused`] with reason `INVALID`, `UNKNOWN_NAMESPACE` or `LIMIT_REACHED`.
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`] if the response was lost, in which case any session that was created
+    ///   expires.
     pub async fn open(self) -> Result<Producer<T, C>, Error> {
-        self.check()?;
+        self.check_settings()?;
         let Core { calls, tracer, .. } = self.core;
         let is_named = self.session.is_some();
         let session = self
@@ -359,10 +361,12 @@ impl<T, C> Producer<T, C> {
     /// Flushes, then ends the session on the server and frees its name.
     ///
     /// # Errors
-    /// The errors of [`Producer::flush`]; [`Error::Refused`] with reason `PRODUCER_FENCED`;
-    /// [`Error::NoLeader`] if the close could not be sent to a leader in time; [`Error::Unknown`]
-    /// if it was sent but got no response. In the last two cases all messages have been flushed and
-    /// the session expires on its own.
+    /// - The errors of [`Producer::flush`].
+    /// - [`Error::Refused`] with reason `PRODUCER_FENCED`.
+    /// - [`Error::NoLeader`] if the close could not be sent to a leader in time.
+    /// - [`Error::Unknown`] if it was sent but got no response.
+    ///
+    /// In the last two cases all messages have been flushed and the session expires on its own.
     pub async fn close(self) -> Result<(), Error> {
         self.intake.sessions.close().await
     }

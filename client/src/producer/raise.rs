@@ -1,4 +1,4 @@
-//! Adopts a higher partition count without reordering any key.
+//! Switches a producer to a higher partition count, without reordering the messages of any key.
 //!
 //! Until the producer adopts the new count, the server relays misrouted messages to the right
 //! partition. It confirms each only after it has arrived there. The producer therefore switches

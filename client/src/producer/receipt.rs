@@ -70,7 +70,8 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Replaces the predicted partition with the one that the receipt shows, or with `None`.
+    /// Replaces the predicted partition with the actual one, or with `None` if the receipt does not
+    /// show it.
     fn confirm(&mut self, confirmed: &Confirmed) {
         self.partition = match confirmed.receipt.position {
             0 => self

@@ -107,7 +107,7 @@ impl Sessions {
         })
     }
 
-    pub(super) fn choose(self: &Arc<Self>, meta: &Meta, now: Instant) -> Choice {
+    pub(super) fn choose_session(self: &Arc<Self>, meta: &Meta, now: Instant) -> Choice {
         let mut table = self.table.lock();
         let choice = self.choose_session_in_table(&mut table, meta, now);
         self.refresh_count_if_due(&mut table, &choice.session, now);

@@ -15,7 +15,7 @@ use tonic::{Status, Streaming};
 
 use crate::calls::Caller;
 use crate::connect::{Channel, MESSAGE_BYTES_MAX};
-use crate::partitioned::{RECOUNT_TIMEOUT, count, lacks_definition};
+use crate::partitioned::{RECOUNT_TIMEOUT, lacks_definition, read_partition_count};
 use crate::router::{Failed, Leader};
 use crate::routes::Router;
 
@@ -77,7 +77,7 @@ impl Opener {
         let Some((calls, partition)) = &self.added else {
             return true;
         };
-        match count(calls, queue, Instant::now() + RECOUNT_TIMEOUT).await {
+        match read_partition_count(calls, queue, Instant::now() + RECOUNT_TIMEOUT).await {
             Ok(partitions) => partitions <= *partition,
             Err(error) => lacks_definition(&error),
         }

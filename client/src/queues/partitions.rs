@@ -11,7 +11,7 @@ use crate::backoff::Backoff;
 use crate::calls::Caller;
 use crate::error::{Error, Reason, Refusal};
 use crate::namespaces::Namespaces;
-use crate::partitioned::{count, partition_callers, read_all, retry_until_defined};
+use crate::partitioned::{partition_callers, read_all, read_partition_count, retry_until_defined};
 use crate::settings::{QueueSettings, QueueSpec, SubscriptionSettings};
 
 impl Queues {
@@ -152,7 +152,7 @@ impl Queues {
     /// # Errors
     /// Same as [`Queues::show`].
     pub async fn partitions(&self, name: &str) -> Result<u32, Error> {
-        count(&self.calls, name, self.calls.deadline()).await
+        read_partition_count(&self.calls, name, self.calls.deadline()).await
     }
 
     /// Like [`Queues::show`], but also returns the number of partitions. Succeeds even if some
@@ -167,7 +167,7 @@ impl Queues {
         let stats = partition_callers(&self.calls, self.partitions_to_sum(&details))
             .map(|calls| retry_until_defined(calls, stat));
         for (partition, stat) in (0..).zip(join_all(stats).await) {
-            details.add(partition, stat);
+            details.add_partition_stat(partition, stat);
         }
         Ok(details)
     }
@@ -199,7 +199,7 @@ impl Queues {
                         .map(|at| list[at].queue.stat)
                         .map_err(|_| missing_queue_error(name, partition))
                 });
-                details.add(partition, stat);
+                details.add_partition_stat(partition, stat);
             }
         }
         Ok(all)

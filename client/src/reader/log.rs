@@ -114,14 +114,14 @@ impl Log {
             if let Poll::Ready(next) = self.try_next() {
                 return next;
             }
-            if let Err(error) = self.fill().await {
+            if let Err(error) = self.fill_buffer().await {
                 return Some(Err(error));
             }
         }
     }
 
-    /// Returns the next buffered message without waiting. `Poll::Pending` means that [`Log::fill`]
-    /// must be called first.
+    /// Returns the next buffered message without waiting. `Poll::Pending` means that
+    /// [`Log::fill_buffer`] must be called first.
     pub(super) fn try_next(&mut self) -> Poll<Option<Result<StoredMessage, Error>>> {
         match self.ready.pop_front() {
             Some(stored) => Poll::Ready(Some(self.decode_stored(stored))),
@@ -196,7 +196,7 @@ impl Log {
     }
 
     /// Waits for the next response and buffers its messages.
-    pub(super) async fn fill(&mut self) -> Result<(), Error> {
+    pub(super) async fn fill_buffer(&mut self) -> Result<(), Error> {
         if self.stream.is_none() {
             self.open().await?;
         }

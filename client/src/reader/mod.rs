@@ -81,10 +81,11 @@ impl Reader {
     /// queue instead. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `OUT_OF_RANGE` (a position beyond the end),
-    /// `PARTITION_REQUIRED` (a position in a partitioned queue) or `INVALID`; [`Error::NoLeader`]
-    /// if no leader is found within the client's timeout. After an error, the next call retries
-    /// from the same position.
+    /// - [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `OUT_OF_RANGE` (a position beyond the
+    ///   end), `PARTITION_REQUIRED` (a position in a partitioned queue) or `INVALID`.
+    /// - [`Error::NoLeader`] if no leader is found within the client's timeout.
+    ///
+    /// After an error, the next call retries from the same position.
     pub async fn next(&mut self) -> Option<Result<StoredMessage, Error>> {
         while let Some(log) = &mut self.single {
             if let Poll::Ready(next) = log.try_next() {
@@ -101,7 +102,7 @@ impl Reader {
                 if let Some(partitions @ 1..) = recount(&self.calls, &self.queue).await {
                     self.split_into_partitions(partitions);
                 }
-            } else if let Err(error) = log.fill().await {
+            } else if let Err(error) = log.fill_buffer().await {
                 match error.partitions() {
                     Some(partitions) if has_begun || !matches!(self.start, Start::Position(_)) => {
                         self.split_into_partitions(partitions);

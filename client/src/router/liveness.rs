@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::members::{leader_of, members, members_within};
+use super::members::{fetch_members, leader_of, members_within};
 use super::sources::Source;
 use super::{HEDGE, Leader, ShardRouter};
 use crate::connect::Address;
@@ -60,7 +60,7 @@ impl ShardRouter {
         // The other nodes may be unreachable too, so a forwarding node is asked first.
         if current.behind.is_some()
             && let Ok((channel, made)) = self.channel(&current.address)
-            && let Some(answer) = members(channel).await
+            && let Some(answer) = fetch_members(channel).await
         {
             let has_moved = current.forwards_to_another(&answer);
             if let Some(leader) = leader_of(&answer).filter(|_| has_moved)
@@ -94,8 +94,8 @@ impl ShardRouter {
     }
 
     /// Runs an attempt at `address` for at most `limit`, but stops early if the other nodes name a
-    /// new leader. The early stop matters because the limit doubles after each timeout, so a frozen
-    /// leader would delay each attempt longer than the last.
+    /// new leader. `limit` doubles after each timeout. Without the early stop, a frozen leader
+    /// would therefore delay each attempt longer than the last.
     pub(super) async fn run_until_leader_replaced<T>(
         &self,
         address: &Address,
@@ -284,7 +284,7 @@ impl ShardRouter {
     async fn still_answers(&self, current: &Leader) -> bool {
         match self.channel(&current.address) {
             Ok((channel, made)) if made == current.channel_made => {
-                let answer = members(channel).await;
+                let answer = fetch_members(channel).await;
                 answer.is_some_and(|answer| !current.forwards_to_another(&answer))
             }
             _ => false,

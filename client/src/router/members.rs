@@ -1,4 +1,5 @@
-//! Keeps the list of addresses current, so that a client outlives every node that it was given.
+//! Keeps the client's list of node addresses current. The client then keeps working even after all
+//! of its configured endpoints are gone.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -27,7 +28,7 @@ impl ShardRouter {
         });
     }
 
-    async fn refresh(&self) {
+    async fn refresh_members(&self) {
         self.known
             .lock()
             .spares
@@ -52,7 +53,7 @@ impl ShardRouter {
     }
 
     pub(super) async fn members_at(&self, address: &Address) -> Option<v1::MembersResponse> {
-        members(self.channel(address).ok()?.0).await
+        fetch_members(self.channel(address).ok()?.0).await
     }
 
     /// Adopts the member list of the node that serves the calls.
@@ -97,11 +98,11 @@ async fn refresh_members_periodically(router: Weak<ShardRouter>) {
         let Some(router) = router.upgrade() else {
             return;
         };
-        Box::pin(router.refresh()).await;
+        Box::pin(router.refresh_members()).await;
     }
 }
 
-pub(super) async fn members(channel: Channel) -> Option<v1::MembersResponse> {
+pub(super) async fn fetch_members(channel: Channel) -> Option<v1::MembersResponse> {
     members_within(MEMBERS_TIMEOUT, channel).await
 }
 

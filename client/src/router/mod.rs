@@ -24,7 +24,7 @@ use crate::error::{EndpointAnswer, Error, Reason};
 use crate::random::Random;
 use crate::redirects::Redirects;
 use crate::status::{Verdict, classify, in_transit_error};
-use members::members;
+use members::fetch_members;
 
 /// Timeout of the first attempt, so that a hung node cannot use up a whole call. It doubles after
 /// each timeout, since the cluster may just be slow.
@@ -571,7 +571,7 @@ impl ShardRouter {
         };
         // Fetch the members while there is a leader, so that other nodes are known if it fails.
         if let Some(Some(answer)) =
-            OptionFuture::from(channel.map(|channel| Box::pin(members(channel)))).await
+            OptionFuture::from(channel.map(|channel| Box::pin(fetch_members(channel)))).await
         {
             self.adopt_members(&answer);
         }
@@ -583,7 +583,7 @@ impl ShardRouter {
             // Probe the leader's own address in the background, because the probe may block until
             // its timeout.
             tokio::spawn(async move {
-                members(channel)
+                fetch_members(channel)
                     .await
                     .map(|_| redirects.forget(address.as_str()))
             });

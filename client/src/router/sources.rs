@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::ShardRouter;
-use super::members::{leader_of, members, members_within};
+use super::members::{fetch_members, leader_of, members_within};
 use crate::connect::{Address, channel};
 
 /// The number of spare connections through a load balancer. One is not enough, because it may lead
@@ -49,7 +49,7 @@ impl ShardRouter {
                 free.insert((channel, Instant::now())).clone()
             }
         };
-        let answer = members(channel).await;
+        let answer = fetch_members(channel).await;
         if answer.is_none() {
             self.known
                 .lock()

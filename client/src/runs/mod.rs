@@ -26,8 +26,8 @@ const HEAD_START: Duration = Duration::from_millis(200);
 
 /// Names a run. A string converts to it.
 ///
-/// A run lives in the partition of its key, or else of its id. Without the key, a call may have to
-/// search the partitions.
+/// A run's key determines its partition. If it has no key, its id does. Without the key, a call may
+/// have to search the partitions.
 ///
 /// ```
 /// let run = quorate_client::RunId::from("o-7").key("anna");
@@ -88,8 +88,10 @@ pub(crate) fn unsupported_error() -> Error {
     Error::Protocol("this server has no workflows; upgrade it".into())
 }
 
-/// Asks one partition for the run `id`, and returns only whether the request succeeded.
-pub(crate) async fn probe(
+/// Asks one partition to locate the workflow run `id`. Fails if the run is not there or the request
+/// fails. With `unfinished`, it also fails if the run has ended. An empty `id` checks only that the
+/// workflow exists.
+pub(crate) async fn check_run_exists(
     calls: Caller,
     workflow: &str,
     id: &str,
@@ -112,7 +114,7 @@ pub(crate) async fn probe(
 /// Fails if the server does not support workflows. Call it before creating a workflow, because an
 /// older server would create a plain queue instead.
 pub(crate) async fn check_support(calls: &Caller, workflow: &str) -> Result<(), Error> {
-    match probe(calls.unbound(), workflow, "", false).await {
+    match check_run_exists(calls.unbound(), workflow, "", false).await {
         Err(error) if matches!(error, Error::Protocol(_)) || error.is_no_leader() => Err(error),
         _ => Ok(()),
     }
@@ -129,9 +131,9 @@ pub(crate) async fn locate(
         return Err(Error::Config("a run's id must not be empty".into()));
     }
     let calls = core.calls.unbound();
-    let probe = |calls| probe(calls, workflow, &run.id, unfinished);
+    let check_run = |calls| check_run_exists(calls, workflow, &run.id, unfinished);
     let partitions = match core.counts().get(&calls, workflow).await? {
-        0 => match probe(calls.clone()).await {
+        0 => match check_run(calls.clone()).await {
             Ok(()) => return Ok(None),
             Err(error) => error.partitions().ok_or(error)?,
         },
@@ -142,7 +144,7 @@ pub(crate) async fn locate(
     let ask = |partition: u32| {
         let calls = calls.partition(partition);
         async move {
-            retry_until_defined(calls, probe)
+            retry_until_defined(calls, check_run)
                 .await
                 .map(|()| Some(partition))
         }

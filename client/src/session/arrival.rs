@@ -41,8 +41,8 @@ impl Wait {
     }
 
     /// How long the server should wait for messages to reach other partitions. A first attempt
-    /// never waits for a blocked relay. Only the retry of a committed transaction does, in a unary
-    /// call outside the commit stream.
+    /// never waits for a partition that is down or full. Only the retry of a committed transaction
+    /// does. That retry is a unary call, outside the commit stream.
     pub(super) fn arrival(self, is_committed: bool) -> v1::Arrival {
         match self {
             Self::Never => v1::Arrival::Skip,

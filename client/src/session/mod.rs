@@ -170,8 +170,8 @@ impl Session {
         }
     }
 
-    /// Resolves when the transaction `seq` is so far behind that no new sequence number can be
-    /// assigned until it completes.
+    /// Resolves when the transaction `seq` blocks new ones: the next sequence number would be more
+    /// than `SPAN_MAX` ahead of it.
     async fn wait_until_blocking(&self, seq: u64) {
         loop {
             let crowded = self.crowded.notified();
@@ -286,7 +286,7 @@ impl Session {
             let sent = match is_committed {
                 // Wait for the relay in a unary call: the commit stream answers in order, so
                 // waiting there would delay other transactions.
-                true => Box::pin(stream::call(&channel, request())).await,
+                true => Box::pin(stream::send_unary(&channel, request())).await,
                 false => commits.send(&channel, &link, request).await,
             };
             let status = match sent {
@@ -331,9 +331,9 @@ impl Session {
         ))
     }
 
-    /// Opens the session if needed, and returns its producer id and epoch. Reopens it first if
-    /// these equal `unusable`. If the session has expired, a new one replaces it; with `keep`, the
-    /// call fails instead.
+    /// Opens the session if needed, and returns its producer id and epoch. If the current id and
+    /// epoch equal `unusable`, the session is reopened first. An expired session is replaced by a
+    /// new one, unless `keep` is set; the call then fails.
     async fn ensure_open(
         &self,
         channel: &Channel,
@@ -389,7 +389,7 @@ async fn open_or_resume(channel: &Channel, calls: &Caller, known: &Open) -> Resu
         resume: known.producer,
         queue: String::new(),
     };
-    let opened = Box::pin(stream::client(channel).open(request))
+    let opened = Box::pin(stream::grpc_client(channel).open(request))
         .await?
         .into_inner();
     Ok(Open {

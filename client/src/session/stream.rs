@@ -48,18 +48,18 @@ enum Transport {
     Unary { until: Instant },
 }
 
-pub(super) fn client(channel: &Channel) -> TransactionsClient<Channel> {
+pub(super) fn grpc_client(channel: &Channel) -> TransactionsClient<Channel> {
     TransactionsClient::new(channel.clone())
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// Sends a transaction as a unary call.
-pub(super) async fn call(
+pub(super) async fn send_unary(
     channel: &Channel,
     request: v1::TransactRequest,
 ) -> Result<v1::TransactResponse, Status> {
-    Ok(client(channel).transact(request).await?.into_inner())
+    Ok(grpc_client(channel).transact(request).await?.into_inner())
 }
 
 fn is_small(request: &v1::TransactRequest) -> bool {
@@ -114,7 +114,7 @@ impl Commits {
             self.replace(link, next);
         }
         // Boxed, since the future of a call is large and rarely needed.
-        Box::pin(call(channel, request())).await
+        Box::pin(send_unary(channel, request())).await
     }
 
     /// Replaces the transport for `link`. The old stream ends once its responses have arrived.
@@ -152,7 +152,7 @@ impl Commits {
         )]
         let (jobs, waiting) = mpsc::unbounded_channel();
         jobs.send(job).ok()?;
-        tokio::spawn(run(client(channel), waiting));
+        tokio::spawn(run(grpc_client(channel), waiting));
         *current = Some((link.clone(), Transport::Stream(jobs)));
         Some(answered)
     }

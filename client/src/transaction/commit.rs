@@ -99,9 +99,9 @@ impl Transaction {
         let only_removes = publish.len() == commands && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
         // Opening the producer session that deduplicates transactions needs the `publish`
-        // permission. Some transactions are safe without that session: settles, cancels, journal
-        // records and removals of parked messages take effect only once anyway, and resuming a
-        // workflow run twice is harmless.
+        // permission. Some transactions are safe without that session. Settles, cancels, journal
+        // records and removals of parked messages take effect only once anyway. Resuming a workflow
+        // run twice is harmless.
         let without_session = || Box::pin(self.core.calls.write(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {

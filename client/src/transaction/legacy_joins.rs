@@ -225,7 +225,7 @@ impl Transaction {
             steps.sort_by_key(|(_, join)| join.kind() != JoinKind::Signal);
             let mut ttl = Some(KEPT);
             for (index, join) in steps {
-                let (next, outcome) = apply(join, record, is_late, &mut ttl, &mut all.parts)?;
+                let (next, outcome) = apply_join(join, record, is_late, &mut ttl, &mut all.parts)?;
                 record = Some(next);
                 outcomes[index] = outcome.into();
             }
@@ -251,7 +251,7 @@ impl Transaction {
 
 /// Applies one fan-in or event operation to its KV record, and returns the new record. `is_late`
 /// means that the event's timeout has passed.
-fn apply(
+fn apply_join(
     join: &v1::Join,
     record: Option<Record>,
     is_late: bool,

@@ -595,11 +595,13 @@ impl Transaction {
     /// so the transaction is applied at most once.
     ///
     /// # Errors
-    /// [`Error::Refused`] with reason `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`,
-    /// `UNROUTABLE`, `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`,
-    /// `INVALID` or `NO_SPACE`: nothing was applied. [`Error::Encode`]; [`Error::NoLeader`];
-    /// [`Error::Unknown`]: the transaction was applied either completely or not at all.
-    /// [`Error::StaleLease`] if it is a job's transaction, and the job has lost its lease.
+    /// - [`Error::Refused`] with reason `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`,
+    ///   `UNROUTABLE`, `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`,
+    ///   `INVALID` or `NO_SPACE`: nothing was applied.
+    /// - [`Error::Encode`].
+    /// - [`Error::NoLeader`].
+    /// - [`Error::Unknown`]: the transaction was applied either completely or not at all.
+    /// - [`Error::StaleLease`] if it is a job's transaction, and the job has lost its lease.
     pub async fn commit(mut self) -> Result<Committed, Error> {
         // Boxed to keep the futures of callers small.
         Ok(results_from_wire(Box::pin(self.commit_for_jobs()).await?).0)

@@ -96,7 +96,8 @@ impl Transaction {
         self.push_addressed(workflow, Message::new(value), JSON, address)
     }
 
-    /// Takes out the first signal for this run or workflow. Returns false if there is none.
+    /// Removes the first signal addressed to `target`, which is a run id or a workflow name.
+    /// Returns false if there is none.
     pub(crate) fn remove_signal(&mut self, target: &str) -> bool {
         let addresses = &mut self.parts.addresses;
         let is_it = |it: &v1::RunAddress| {
@@ -217,7 +218,8 @@ fn run_unreachable_error(workflow: &str, run: &RunId) -> Error {
     })
 }
 
-/// Finds the partition of a run that accepts a signal with this id, which may be empty.
+/// Finds the partition of the workflow run that is to receive a signal. `signal_id` may be empty.
+/// If the run has finished, this fails unless the run already has a signal with that id.
 pub(crate) fn locate_receiver<'a>(
     core: &'a Core,
     workflow: &'a str,

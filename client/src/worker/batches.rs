@@ -204,7 +204,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 }
             };
             self.consumer.extend_untaken();
-            if let Some(delivery) = self.triage(next)? {
+            if let Some(delivery) = self.extract_delivery(next)? {
                 break delivery;
             }
         };
@@ -224,7 +224,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 linger.served.insert(partition);
                 return Ok(());
             };
-            next = self.triage(more)?;
+            next = self.extract_delivery(more)?;
         }
     }
 

@@ -23,8 +23,8 @@ use crate::transaction::Transaction;
 const CONFLICTS_MAX: u32 = 20;
 /// How long a message is postponed after too many conflicts.
 const SNOOZE: Duration = Duration::from_secs(1);
-/// Bounds of the random backoff before a rerun. It doubles with each conflict, from the first value
-/// to the last.
+/// The first and the longest random backoff before a handler is rerun. The backoff doubles with
+/// each conflict.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LAST: Duration = Duration::from_millis(500);
 

@@ -184,7 +184,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 _ = failures.tick() => self.log_failed_settles(),
                 _ = renewal.tick() => self.consumer.extend_untaken(),
                 next = next_paced(&self.reruns.pace, &mut self.consumer), if has_slot => {
-                    if let Some(delivery) = self.triage(next)? {
+                    if let Some(delivery) = self.extract_delivery(next)? {
                         self.reruns.pace.take_token();
                         self.start_handler(delivery, handler, &stalls);
                     }
@@ -195,7 +195,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
 
     /// Extracts the delivery from the consumer's result, if there is one. Settles undecodable
     /// messages, logs transient errors and returns fatal ones.
-    pub(super) fn triage(
+    pub(super) fn extract_delivery(
         &self,
         next: Option<Result<Delivery<T>, ReceiveError>>,
     ) -> Result<Option<Delivery<T>>, Error> {
@@ -218,7 +218,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let lane = delivery.occupy();
+        let lane = delivery.occupy_lane();
         delivery.allow_unsettled_drop(); // the worker settles it, unless the lease is lost
         let conflicts = self.reruns.take_conflicts(&delivery);
         self.spawn_handler(

@@ -1,8 +1,8 @@
 //! Keeps a partition that is full or down from occupying all of a worker's handlers.
 //!
-//! A message whose commit is slow lends its handler slot to the other partitions. It keeps its
-//! lease, and still blocks its key. It also still counts towards the concurrency in its own
-//! partition, because it may be about to write that partition's KV keys.
+//! While a message's commit is slow, messages of other partitions may use its handler slot. The
+//! slow message keeps its lease, and still blocks its key. It also still counts towards the
+//! concurrency in its own partition, because it may be about to write that partition's KV keys.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -81,7 +81,7 @@ impl Stalls {
         on_stall();
         let stall = Stall {
             count: self.count.clone(),
-            _leases: first.stall(batch.len(), self.concurrency),
+            _leases: first.mark_stalled(batch.len(), self.concurrency),
         };
         self.count.send_modify(|count| *count += 1);
         (commit.await, Some(stall))

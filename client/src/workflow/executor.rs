@@ -108,7 +108,7 @@ impl Task {
 }
 
 /// Runs the code until the execution stops.
-pub(super) async fn drive(run: &Run, code: &Code) {
+pub(super) async fn run_code(run: &Run, code: &Code) {
     let execution = &run.0.execution;
     let mut task = Task {
         future: Some(code(run.clone(), execution.input())),
@@ -134,7 +134,7 @@ pub(super) async fn drive(run: &Run, code: &Code) {
                 name,
                 id,
                 attempt,
-            } => steps.push(execute(run, op, name, id, attempt)),
+            } => steps.push(execute_step(run, op, name, id, attempt)),
             Event::Undo(op) => {
                 let undo = run.0.ops.lock().undos.remove(&op);
                 if let Some(Err(Rejection::Invalid(problem))) =
@@ -152,7 +152,7 @@ pub(super) async fn drive(run: &Run, code: &Code) {
     drop(ops);
 }
 
-fn execute(
+fn execute_step(
     run: &Run,
     op: OpId,
     name: String,
@@ -172,7 +172,7 @@ fn execute(
     let body = run.0.ops.lock().bodies.get(&op).cloned();
     async move {
         let result = match body {
-            Some((body, timeout)) => step::attempt(step, body, timeout).await,
+            Some((body, timeout)) => step::run_attempt(step, body, timeout).await,
             None => StepResult::Retry("the step has no function".into(), None),
         };
         (op, result)

@@ -182,8 +182,8 @@ impl<I, O> Workflow<I, O> {
     }
 
     /// Fails unless the workflow exists.
-    async fn probe(&self) -> Result<(), Error> {
-        runs::probe(self.core.calls.unbound(), &self.name, "", false).await
+    async fn check_exists(&self) -> Result<(), Error> {
+        runs::check_run_exists(self.core.calls.unbound(), &self.name, "", false).await
     }
 
     /// Creates the workflow if it is missing, and refuses a queue that is not one.
@@ -192,14 +192,14 @@ impl<I, O> Workflow<I, O> {
         if self.core.known_workflows().lock().contains(&self.name) {
             return Ok(());
         }
-        match self.probe().await {
+        match self.check_exists().await {
             Err(error) if error.reason() == Some(&Reason::UnknownQueue) => {
                 match self.create(&QueueSpec::new()).await {
                     Err(refusal) if refusal.reason() == Some(&Reason::PermissionDenied) => {
                         return Err(error);
                     }
                     // Another client may have just created the workflow with other settings.
-                    Err(refusal) => self.probe().await.map_err(|_| refusal)?,
+                    Err(refusal) => self.check_exists().await.map_err(|_| refusal)?,
                     Ok(_) => {}
                 }
             }
@@ -223,11 +223,11 @@ impl<I, O> Workflow<I, O> {
         I: Serialize,
     {
         let message = self.encode_start(input.into())?;
-        let duplicate = match self.publish(&message).await {
+        let duplicate = match self.publish_start(&message).await {
             Err(error) if error.reason() == Some(&Reason::UnknownQueue) => {
                 self.core.known_workflows().lock().remove(&self.name);
                 self.core.counts().forget(&self.name);
-                self.publish(&message).await
+                self.publish_start(&message).await
             }
             published => published,
         }?;
@@ -252,7 +252,7 @@ impl<I, O> Workflow<I, O> {
 
     /// Publishes the message that starts a run, and returns whether it was a duplicate. It goes
     /// directly to the run's partition, because no other partition can detect a duplicate.
-    async fn publish(&self, message: &Message<Bytes>) -> Result<bool, Error> {
+    async fn publish_start(&self, message: &Message<Bytes>) -> Result<bool, Error> {
         self.ensure().await?;
         let core = match self.core.counts().get(&self.core.calls, &self.name).await? {
             0 => self.core.unbound(),
@@ -286,7 +286,7 @@ impl<I, O> Workflow<I, O> {
             id,
             ..v1::RunAddress::default()
         };
-        self.send(
+        self.send_to_run(
             run.into(),
             RunAddressKind::Signal,
             address,
@@ -302,7 +302,7 @@ impl<I, O> Workflow<I, O> {
     /// [`Error::Refused`] with reason `UNKNOWN_RUN` or `RUN_FINISHED`; otherwise as for
     /// [`Transaction::commit`].
     pub async fn cancel(&self, run: impl Into<RunId>) -> Result<bool, Error> {
-        self.send(
+        self.send_to_run(
             run.into(),
             RunAddressKind::Cancel,
             v1::RunAddress::default(),
@@ -316,7 +316,7 @@ impl<I, O> Workflow<I, O> {
     /// # Errors
     /// Same as [`Workflow::cancel`].
     pub async fn force_cancel(&self, run: impl Into<RunId>) -> Result<bool, Error> {
-        self.send(
+        self.send_to_run(
             run.into(),
             RunAddressKind::ForceCancel,
             v1::RunAddress::default(),
@@ -331,7 +331,7 @@ impl<I, O> Workflow<I, O> {
     /// # Errors
     /// Same as [`Workflow::cancel`].
     pub async fn resume(&self, run: impl Into<RunId>) -> Result<(), Error> {
-        self.send(
+        self.send_to_run(
             run.into(),
             RunAddressKind::Resume,
             v1::RunAddress::default(),
@@ -351,7 +351,7 @@ impl<I, O> Workflow<I, O> {
             ignores_arguments: true,
             ..v1::RunAddress::default()
         };
-        self.send(run.into(), RunAddressKind::Resume, address, Bytes::new())
+        self.send_to_run(run.into(), RunAddressKind::Resume, address, Bytes::new())
             .await
             .map(drop)
     }
@@ -366,14 +366,14 @@ impl<I, O> Workflow<I, O> {
             republishes: true,
             ..v1::RunAddress::default()
         };
-        self.send(run.into(), RunAddressKind::Resume, address, Bytes::new())
+        self.send_to_run(run.into(), RunAddressKind::Resume, address, Bytes::new())
             .await
             .map(drop)
     }
 
     /// Sends a control message, such as a cancel or resume, to a run. Returns whether it changed
     /// anything.
-    async fn send(
+    async fn send_to_run(
         &self,
         run: RunId,
         kind: RunAddressKind,
@@ -396,7 +396,8 @@ impl<I, O> Workflow<I, O> {
         Ok(!committed.receipts().any(|receipt| receipt.duplicate))
     }
 
-    /// Finds the partition of a run, so that a commit with a signal for it need not search.
+    /// Finds the partition of a run in advance. A transaction that signals the run then need not
+    /// search for it.
     #[doc(hidden)]
     pub async fn locate(&self, mut run: RunId, signal_id: &str) -> Result<RunId, Error> {
         if self.core.counts().get(&self.core.calls, &self.name).await? > 0 {
@@ -410,7 +411,7 @@ impl<I, O> Workflow<I, O> {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_RUN`; [`Error::NoLeader`].
     pub async fn show(&self, run: impl Into<RunId>) -> Result<RunDetails, Error> {
-        self.read(run.into(), Duration::ZERO, true).await
+        self.read_run(run.into(), Duration::ZERO, true).await
     }
 
     /// Waits up to `at_most` until a run has ended or is parked, and reads it without its timeline.
@@ -422,10 +423,10 @@ impl<I, O> Workflow<I, O> {
         run: impl Into<RunId>,
         at_most: Duration,
     ) -> Result<RunDetails, Error> {
-        self.read(run.into(), at_most, false).await
+        self.read_run(run.into(), at_most, false).await
     }
 
-    async fn read(
+    async fn read_run(
         &self,
         run: RunId,
         at_most: Duration,

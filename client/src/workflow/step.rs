@@ -139,7 +139,7 @@ fn error_to_result(error: impl Display + 'static) -> StepResult {
 }
 
 /// Runs one attempt of a local step.
-pub(super) async fn attempt(step: Step, body: Body, timeout: Option<Duration>) -> StepResult {
+pub(super) async fn run_attempt(step: Step, body: Body, timeout: Option<Duration>) -> StepResult {
     let work = CURRENT.scope(step.clone(), async move { body().await });
     let work = AssertUnwindSafe(work).catch_unwind();
     let outcome = match timeout {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 
 use super::engine::{Controls, Execution};
-use super::executor::{Code, drive};
+use super::executor::{Code, run_code};
 use super::handle::Workflow;
 use super::run::Run;
 use crate::codec::Raw;
@@ -75,7 +75,7 @@ impl<I, O> Workflow<I, O> {
                     continue;
                 };
                 let run = Run::new(execution);
-                drive(&run, &code).await;
+                run_code(&run, &code).await;
                 let RunInfo { id, .. } = info;
                 found.extend(
                     run.0
@@ -177,16 +177,16 @@ impl WorkflowWorker {
         workflow.ensure().await?;
         let stop = stop.map(|_| controls.is_stopping.store(true, Ordering::Relaxed));
         worker
-            .run_until(stop, |job| execute(job, code.clone(), controls.clone()))
+            .run_until(stop, |job| execute_run(job, code.clone(), controls.clone()))
             .await
     }
 }
 
-async fn execute(job: Job<Bytes>, code: Code, controls: Arc<Controls>) -> Handled {
+async fn execute_run(job: Job<Bytes>, code: Code, controls: Arc<Controls>) -> Handled {
     match Execution::open(job, controls).await {
         Ok(execution) => {
             let run = Run::new(execution);
-            drive(&run, &code).await;
+            run_code(&run, &code).await;
             run.0.execution.verdict()
         }
         Err(error) => Execution::verdict_after(&error),

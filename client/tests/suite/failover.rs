@@ -17,7 +17,7 @@ const ENDPOINTS: [&str; 3] = ["fake:1", "balancer:1", ONLY_BALANCER];
 const ONLY_BALANCER: &str = "a load balancer that hides the nodes";
 
 /// A leader and its follower.
-fn cluster(endpoint: &str) -> ([Fake; 2], Client) {
+fn start_cluster(endpoint: &str) -> ([Fake; 2], Client) {
     let ([leader, follower], client) = match endpoint {
         ONLY_BALANCER => behind_balancer(TIMEOUT),
         _ => with_endpoints(TIMEOUT, [endpoint]),
@@ -29,7 +29,7 @@ fn cluster(endpoint: &str) -> ([Fake; 2], Client) {
 }
 
 /// Freezes the leader. The follower takes over after an election, with one leased message.
-fn freeze(leader: &Fake, follower: &Fake) -> Instant {
+fn freeze_leader(leader: &Fake, follower: &Fake) -> Instant {
     leader.state.lock().silent = true;
     leader.state.lock().hold = true;
     follower.state.lock().producer = leader.state.lock().producer.take();
@@ -49,13 +49,13 @@ fn freeze(leader: &Fake, follower: &Fake) -> Instant {
 async fn idle_consumers_leave_a_frozen_leader_within_two_seconds() {
     for endpoint in ENDPOINTS {
         for idle_ms in (0..3000).step_by(300) {
-            let ([leader, follower], client) = cluster(endpoint);
+            let ([leader, follower], client) = start_cluster(endpoint);
             let mut consumers = Vec::new();
             for _ in 0..3 {
                 consumers.push(client.raw_queue("q").consumer().attach().await.unwrap());
                 sleep(Duration::from_millis(idle_ms / 3)).await;
             }
-            let frozen = freeze(&leader, &follower);
+            let frozen = freeze_leader(&leader, &follower);
             for consumer in &mut consumers {
                 consumer.next().await.unwrap().unwrap().leave();
             }
@@ -71,9 +71,9 @@ async fn idle_consumers_leave_a_frozen_leader_within_two_seconds() {
 #[tokio::test(start_paused = true)]
 async fn producer_leaves_a_frozen_leader_within_two_seconds() {
     for endpoint in ENDPOINTS {
-        let ([leader, follower], client) = cluster(endpoint);
+        let ([leader, follower], client) = start_cluster(endpoint);
         let producer = client.raw_queue("q").producer().open().await.unwrap();
-        let frozen = freeze(&leader, &follower);
+        let frozen = freeze_leader(&leader, &follower);
         producer.publish(Bytes::from_static(b"a")).await.unwrap();
         assert!(
             frozen.elapsed() < TARGET,
@@ -86,9 +86,9 @@ async fn producer_leaves_a_frozen_leader_within_two_seconds() {
 #[tokio::test(start_paused = true)]
 async fn call_leaves_a_frozen_leader_within_two_seconds() {
     for endpoint in ENDPOINTS {
-        let ([leader, follower], client) = cluster(endpoint);
+        let ([leader, follower], client) = start_cluster(endpoint);
         client.queues().list().await.unwrap();
-        let frozen = freeze(&leader, &follower);
+        let frozen = freeze_leader(&leader, &follower);
         client.queues().list().await.unwrap();
         assert!(
             frozen.elapsed() < TARGET,
@@ -107,7 +107,7 @@ async fn busy_producer_survives_the_replacement_of_every_node_that_it_knew() {
         producer.publish(Bytes::from_static(b"a")).await.unwrap();
         sleep(Duration::from_millis(100)).await;
     }
-    freeze(&old, &new);
+    freeze_leader(&old, &new);
     producer.publish(Bytes::from_static(b"b")).await.unwrap();
     assert_eq!(new.bodies().last().unwrap(), "b");
 }

@@ -1,8 +1,8 @@
 //! Collects the entries of a run's next journal record, and handles the server's refusal of that
 //! record.
 //!
-//! A record has at most one part that the server may refuse: the transaction of a step, or messages
-//! for one queue. A refusal therefore always has a known cause.
+//! The server may refuse a step's transaction, or the messages for a queue. A record holds at most
+//! one such part, so a refusal always has a known cause.
 
 use std::time::Duration;
 

@@ -24,9 +24,9 @@ use crate::error::{Error, Reason};
 use crate::transaction::Transaction;
 use crate::worker::{Handled, Job};
 
-/// How long a run keeps its lease while waiting for a step's outcome or a deadline. If its replay
-/// took longer than this, the run keeps the lease for as long as the replay took. Replays then take
-/// at most half of a long run's time.
+/// How long a run keeps its lease while waiting for a step's outcome or a deadline. If the run's
+/// replay took longer than this, the replay's duration applies instead. Replays then take at most
+/// half of a long run's time.
 const LINGER: Duration = Duration::from_millis(100);
 /// A replay that takes this long counts as slow. After a slow replay, a run that waits only for
 /// signals keeps its lease for a while, to avoid replaying again.
@@ -84,7 +84,7 @@ struct Entries {
     last_page: v1::ShowRunResponse,
 }
 
-async fn read(
+async fn read_journal(
     core: &Core,
     workflow: &str,
     id: &str,
@@ -162,7 +162,7 @@ impl Execution {
         let Entries {
             entries,
             last_page: page,
-        } = match read(&core, workflow, id, job.as_ref(), 0, Duration::ZERO).await {
+        } = match read_journal(&core, workflow, id, job.as_ref(), 0, Duration::ZERO).await {
             Err(error) if error.reason() == Some(&Reason::UnknownRun) => return Ok(None),
             found => found?,
         };
@@ -539,7 +539,7 @@ impl Execution {
         let Entries {
             entries,
             last_page: page,
-        } = read(
+        } = read_journal(
             &self.core,
             job.queue(),
             &self.id(),
@@ -651,7 +651,7 @@ async fn commit(
     }
 }
 
-/// Whether the execution must stop after committing a record has failed with this error.
+/// Whether this error from committing a journal record must stop the execution.
 fn is_final(error: &Error) -> bool {
     is_uncertain(error) || error.reason() == Some(&Reason::StaleLease)
 }

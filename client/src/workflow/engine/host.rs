@@ -70,8 +70,9 @@ impl Replay {
             Action::Event(_) => check_name("an event", name).map(|()| format!("event {name}"))?,
         };
         if base != "sleep" {
-            // A changed sleep duration suggests an inserted sleep only if another sleep directly
-            // follows. This operation is not a sleep, so forget any pending mismatch of a duration.
+            // A sleep whose duration differs from the journal may be one that changed code has
+            // inserted. That counts as a mismatch only if another sleep directly follows. This
+            // operation is not a sleep, so forget any such pending mismatch.
             self.changed_arguments.remove("sleep");
         }
         let is_undo = undo.is_some();
@@ -211,7 +212,7 @@ impl Replay {
             None => wait.duration_ms,
         };
         let left_ms = left_ms.map(|left_ms| left_ms.min(wait.duration_ms.unwrap_or(u64::MAX)));
-        let name = self.close(id)?.name;
+        let name = self.remove_op(id)?.name;
         match is_recorded {
             true => self
                 .notes
@@ -229,8 +230,8 @@ impl Replay {
         if let Some(known) = self.patches.get(name) {
             return Ok(*known);
         }
-        // An interrupted worker may have started the next step on the old branch. That is ruled out
-        // if earlier runs show that the patch was already deployed.
+        // An interrupted worker with the old code may have started the next step on the old branch.
+        // That is ruled out if earlier runs show that the patched code was already deployed.
         let may_be_old = self.was_interrupted
             && !self.is_live
             && self.earlier_patches.iter().all(|earlier| earlier != name);
@@ -242,9 +243,10 @@ impl Replay {
         Ok(is_new)
     }
 
-    /// Takes the patch's new branch, and fails a run that has taken the old one. It still writes a
-    /// journal entry, so that workers whose code calls `patched` also take the new branch. Unlike
-    /// an entry from `patched`, this one does not require later code to make the call.
+    /// Takes the patch's new branch, and fails a run that has taken the old one. This still writes
+    /// a journal entry, so that workers whose code calls `patched` also take the new branch. Unlike
+    /// an entry from `patched`, this entry also replays with code that no longer mentions the
+    /// patch.
     pub(super) fn deprecate_patch(&mut self, name: &str) -> Result<(), Rejection> {
         check_name("a patch", name)?;
         self.unasked_patches.remove(name);

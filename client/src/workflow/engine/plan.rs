@@ -11,8 +11,8 @@ use super::state::{Replay, Stage, Step, Wait, bounded_error, entry_size, new_ent
 
 /// Maximum local steps of one run that have started but whose results are not recorded yet.
 const RUNNING_MAX: usize = 64;
-/// A run in a sleep shorter than this does not count as idle. It may be sleeping to pace itself
-/// through a backlog of signals.
+/// A run that sleeps for less than this is not parked for waiting on signals while its journal is
+/// full. It may be sleeping to pace itself through a backlog of signals.
 const SHORT_SLEEP_MS: u64 = 60_000;
 /// Maximum open operations listed in the description of what a run waits for.
 const DESCRIBED_MAX: usize = 3;
@@ -93,7 +93,7 @@ impl Replay {
         if let Some(batch) = self.next_batch(blocked.is_none()) {
             return Plan::Record(batch);
         }
-        let waiting = self.waiting(proceeds);
+        let waiting = self.summarize_waits(proceeds);
         match blocked {
             _ if waiting.is_busy => Plan::Wait(waiting),
             Some(problem) if self.broken.is_some() && self.was_interrupted => {
@@ -204,7 +204,7 @@ impl Replay {
         })
     }
 
-    fn waiting(&self, proceeds: bool) -> Waiting {
+    fn summarize_waits(&self, proceeds: bool) -> Waiting {
         let retries = self.steps().filter_map(|(.., step)| match step.stage {
             Stage::Backoff { until_ms, .. } if until_ms > self.clock_ms => Some(until_ms),
             _ => self.queue_backpressure(step).map(|(until_ms, _)| *until_ms),
@@ -279,7 +279,7 @@ impl Replay {
             |step: &Step| step.is_ready(self.clock_ms) && self.queue_backpressure(step).is_none();
         let until_ms = match self.steps().any(|(.., step)| is_startable(step)) {
             true => Some(self.clock_ms),
-            false => self.waiting(true).until_ms,
+            false => self.summarize_waits(true).until_ms,
         };
         Settlement {
             until_ms: until_ms.map_or(0, |until_ms| until_ms.max(1)),

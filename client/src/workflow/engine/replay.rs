@@ -404,7 +404,7 @@ impl Replay {
         if has_undo && has_succeeded {
             self.to_undo.push((id, entry.name.clone()));
         }
-        self.close(id);
+        self.remove_op(id);
         // A child run cancelled along with this run reports a failure; pass it on as a
         // cancellation.
         let resolution = match resolution {
@@ -440,7 +440,7 @@ impl Replay {
             |step: &Step| step.stage == Stage::New && step.failures == 0 && step.called.is_none();
         if self.is_cancelled && self.steps().all(|(.., step)| is_unrecorded(step)) {
             for id in Vec::from_iter(self.steps().map(|(id, ..)| id)) {
-                self.close(id);
+                self.remove_op(id);
             }
             self.end(Ending::Cancelled);
         }

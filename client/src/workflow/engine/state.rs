@@ -84,9 +84,9 @@ pub(super) struct Wait {
     /// Whether the wait's `Waiting` entry was applied. Until then the wait is not active.
     pub(super) is_recorded: bool,
     pub(super) deadline_ms: Option<u64>,
-    /// For a wait with a deadline: signals from this time on are too late. It equals `deadline_ms`,
-    /// with two exceptions. For a `sleep_until` whose end had already passed, it is that earlier
-    /// end. For a wait of zero duration, it is 1 ms after `deadline_ms`.
+    /// The time from which signals are too late for this wait, if it has a deadline. It equals
+    /// `deadline_ms`, with two exceptions. For a `sleep_until` whose end had already passed, it is
+    /// that earlier end. For a wait of zero duration, it is 1 ms after `deadline_ms`.
     pub(super) closes_ms: u64,
 }
 
@@ -114,8 +114,8 @@ pub(super) struct Replay {
     pub(super) unread: (u64, u64),
     /// In journal entries numbered below this, a step's argument may differ from the code's.
     pub(super) ignores_before: u64,
-    /// For each patch in the journal or asked about by the code, whether the run takes its new
-    /// branch.
+    /// Whether the run takes the new branch of each patch. Covers the patches in the journal and
+    /// those that the code has asked about.
     pub(super) patches: BTreeMap<String, bool>,
     /// The journal's patches that the code has not asked about.
     pub(super) unasked_patches: BTreeSet<String>,
@@ -130,8 +130,8 @@ pub(super) struct Replay {
     /// Names of operations that ended while a journal entry for them may still have been in flight.
     /// Such an entry is not a replay mismatch.
     pub(super) closed_early: BTreeSet<String>,
-    /// For each step name whose argument differs from the journal, a prepared mismatch error. The
-    /// error is reported only if another step uses the same name.
+    /// Mismatch errors, by step name, for steps whose argument differs from the journal. The error
+    /// is reported only if another step uses the same name.
     pub(super) changed_arguments: BTreeMap<String, String>,
     pub(super) deadlines: BTreeSet<(u64, OpId)>,
     /// The open waits for a signal, by event name.
@@ -221,7 +221,7 @@ impl Replay {
     }
 
     /// Removes an open operation.
-    pub(super) fn close(&mut self, id: OpId) -> Option<Op> {
+    pub(super) fn remove_op(&mut self, id: OpId) -> Option<Op> {
         let op = self.ops.remove(&id)?;
         self.by_name.remove(&op.name);
         if let OpKind::Wait(wait) = &op.kind {

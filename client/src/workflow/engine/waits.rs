@@ -26,7 +26,7 @@ impl Replay {
     pub(super) fn end_wait(&mut self) -> Option<Event> {
         let due = self.due_wait();
         let Some((signal, id)) = self.first_awaited_signal() else {
-            return self.expire(due?);
+            return self.expire_wait(due?);
         };
         // A deadline wins if it is no later than the signal. A sleep of zero duration, such as one
         // re-awaited with no time left, also wins if it was issued before the wait for the signal.
@@ -39,7 +39,7 @@ impl Replay {
             })
         };
         if let Some(due) = due.filter(is_first) {
-            return self.expire(due);
+            return self.expire_wait(due);
         }
         self.wait(id).filter(|wait| wait.is_recorded)?;
         let event = signal.name.clone();
@@ -80,14 +80,14 @@ impl Replay {
         is_due.then_some(id)
     }
 
-    fn expire(&mut self, id: OpId) -> Option<Event> {
+    fn expire_wait(&mut self, id: OpId) -> Option<Event> {
         let wait = self.wait(id)?;
         let deadline_ms = wait.deadline_ms?;
         let resolution = match wait.event {
             Some(_) => Resolution::TimedOut,
             None => json_resolution(Bytes::new()),
         };
-        let name = self.close(id)?.name;
+        let name = self.remove_op(id)?.name;
         self.notes.push_back(new_entry(JournalKind::Elapsed, &name));
         self.resolve(id, name, deadline_ms, resolution)
     }
@@ -101,7 +101,7 @@ impl Replay {
     }
 
     fn consume_signal(&mut self, id: OpId, time_ms: u64, signal: JournalEntry) -> Option<Event> {
-        let op = self.close(id)?;
+        let op = self.remove_op(id)?;
         self.add_to_usage(&signal);
         self.unread = (self.unread.0 - 1, self.unread.1 - entry_size(&signal));
         let skipped = self.skipped_signals.get(&signal.number).cloned();

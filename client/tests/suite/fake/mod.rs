@@ -198,7 +198,7 @@ fn refusal(reason: &str) -> Option<v1::Refusal> {
     })
 }
 
-fn body(encoded: &Bytes) -> Bytes {
+fn decode_body(encoded: &Bytes) -> Bytes {
     v1::Message::decode(encoded.clone()).unwrap().body
 }
 
@@ -268,7 +268,7 @@ impl State {
         } else if batch
             .messages
             .iter()
-            .any(|message| body(message).starts_with(b"bad"))
+            .any(|message| decode_body(message).starts_with(b"bad"))
         {
             Some("INVALID")
         } else {
@@ -286,7 +286,7 @@ impl State {
             let seq = batch.first_seq as usize + i;
             let duplicate = seq <= session.stored.len();
             if !duplicate {
-                self.log.push(body(message));
+                self.log.push(decode_body(message));
                 self.whole
                     .push(v1::Message::decode(message.clone()).unwrap());
                 session.stored.push(self.log.len() as u64);
@@ -364,12 +364,12 @@ impl State {
             .take(behind.len() + 1)
             .map(|position| (1000 + position, position));
         self.leases.extend(again);
-        news.push(self.deliveries(1000));
+        news.push(self.deliveries_from(1000));
         news
     }
 
     /// The leases from `token` on.
-    fn deliveries(&self, token: u64) -> receive_response::Response {
+    fn deliveries_from(&self, token: u64) -> receive_response::Response {
         let deliveries = self
             .leases
             .range(token..)
@@ -378,7 +378,7 @@ impl State {
                 token,
                 attempt: 1,
                 lease_left_ms: 30_000,
-                message: self.stored(position).encode_to_vec().into(),
+                message: self.message_at(position).encode_to_vec().into(),
                 ..Default::default()
             });
         receive_response::Response::Deliveries(v1::Deliveries {
@@ -387,7 +387,7 @@ impl State {
         })
     }
 
-    fn stored(&self, position: u64) -> v1::Message {
+    fn message_at(&self, position: u64) -> v1::Message {
         let at = position as usize - 1;
         let alone = || v1::Message {
             body: self.log[at].clone(),
@@ -552,7 +552,7 @@ async fn serve_receive(
             }
             Some(receive_request::Request::Credit(credit)) => {
                 let state = fake.state.lock();
-                news.extend(state.late_leases.then(|| state.deliveries(0)));
+                news.extend(state.late_leases.then(|| state.deliveries_from(0)));
                 ok_response(receive_response::Response::Credit(v1::CreditSet {
                     credit: credit.credit,
                 }))
@@ -607,7 +607,9 @@ impl Consumer for Fake {
                 .try_send(ok_response(receive_response::Response::Attached(attached)))
                 .unwrap();
             if !state.late_leases {
-                answers.try_send(ok_response(state.deliveries(0))).unwrap();
+                answers
+                    .try_send(ok_response(state.deliveries_from(0)))
+                    .unwrap();
             }
         }
         tokio::spawn(serve_receive(self.clone(), requests, answers));
