@@ -26,9 +26,9 @@ impl Queue {
 }
 
 impl Naive {
-    /// Recomputes each subscription's unused consumer credit. Call it before a publish. Messages
-    /// that fit in this credit are leased at once, so they do not count against the limits on ready
-    /// messages.
+    /// Recomputes the unused credit of each subscription's consumers. Call it before a publish.
+    /// Published messages that fit in this credit are leased at once, so they do not count against
+    /// the queue's limits on ready messages.
     pub(crate) fn update_free_credit(&mut self) {
         for queue in self
             .queues
@@ -50,9 +50,9 @@ impl Naive {
     /// that it stopped early, the model stops after the same number of messages.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
-        // `given` limits how many messages each subscription leases. If an earlier Raft entry left
-        // a subscription's leasing unfinished, its limit is 0 unless the real state machine reports
-        // progress.
+        // `given` holds the most messages that each subscription may lease. A subscription may have
+        // assignments left over from an earlier Raft entry. Its limit is then 0, unless the real
+        // state machine reports that it continued them.
         given.extend(
             self.unassigned
                 .iter()

@@ -245,9 +245,10 @@ impl Naive {
         result
     }
 
-    /// Waiting dead letters that are routed alike form a routing class and share an outbox. A class
-    /// that considers more headers is finer. Looks at the classes finer than this dead letter's
-    /// current class, and returns the coarsest one that already has an outbox.
+    /// Finds an existing outbox for a dead letter, and returns its routing class. A routing class
+    /// is a group of dead letters with the same routing keys and the same values for some headers.
+    /// Only classes that compare more headers than the dead letter's current class are considered.
+    /// If several have an outbox, the class that compares the fewest headers is chosen.
     pub(crate) fn existing_outbox_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
         let names = &self
             .queues
@@ -270,8 +271,8 @@ impl Naive {
     }
 
     /// Decides whether a dead letter must wait, and in which outbox. Returns `None` if it need not
-    /// wait. It waits with the dead letters that are routed alike, unless the cause, `why`, blocks
-    /// all dead letters.
+    /// wait. `why` is the reason that it cannot be delivered. Unless that reason blocks all dead
+    /// letters, it waits in a separate outbox for dead letters that are routed alike.
     fn wait_result_if_blocked(
         &mut self,
         one: &Unsent,

@@ -474,9 +474,9 @@ impl Naive {
         self.publish_to(namespace, name, &messages, 0)
     }
 
-    /// Finds the messages that missed a queue because a binding's owners lack permission. Returns
-    /// their indexes, counted from `first`. Such a message makes the call fail, unless the command
-    /// tolerates rejections.
+    /// Finds the messages that did not reach a queue because a binding's owners lack permission.
+    /// Returns their indexes, where the first message has the index `first`. Fails if there is such
+    /// a message, unless the command tolerates rejections.
     fn indexes_lost_to_stopped_bindings(
         &self,
         command: &Transact,

@@ -1,5 +1,5 @@
-//! Fan-outs that span several Raft entries, in the reference model. Each target queue's pending
-//! copy carries its own messages.
+//! Publishes to many queues (fan-outs) in the reference model. A fan-out may span several Raft
+//! entries. Until a target queue is served, the model keeps a separate copy of its messages.
 
 use prost::Message as _;
 use quorate_machine::command::ForwardOn;

@@ -1,5 +1,5 @@
-//! Messages that triggered a forward rule in the reference model, and their copies awaiting
-//! publication.
+//! The reference model's records of messages that triggered a forward rule, and of the copies that
+//! wait to be published to the rule's target queue.
 
 use quorate_machine::command::ForwardOn;
 use quorate_machine::message::{self, Header};

@@ -1,4 +1,5 @@
-//! Rate and concurrency limits in the reference model. Everything is recounted for each message.
+//! Rate and concurrency limits in the reference model. For each message, the model counts the
+//! current leases again instead of keeping a running total.
 
 use quorate_machine::command::{Order, SetSubOptions, SubOptions};
 use quorate_machine::limits::{

@@ -179,8 +179,8 @@ pub struct Sub {
     pub revision: u64,
     /// Whether delivery is paused.
     pub is_paused: bool,
-    /// After a running queue is partitioned: the state of the subscription's wait for the older
-    /// messages to finish.
+    /// Tracks the subscription's wait for older messages to finish, after an existing queue is
+    /// partitioned.
     pub cut: crate::partitions::Cut,
     /// The last position used by an earlier queue of the same name. A copy of [`Queue::before`].
     pub before: u64,
@@ -439,8 +439,8 @@ pub struct Naive {
     pub effects: Vec<Effect>,
     /// The consumers that attached in the current Raft entry with the `once` flag set.
     pub attached_once: Vec<u64>,
-    /// The steps of background work that the real machine reported and the model has not replayed
-    /// yet. With `None`, the model does all work that is due.
+    /// The background work that the real state machine reported and the model has not replayed yet.
+    /// `None` means that the model runs alone, and does all work that is due.
     pub told: Option<Vec<Step>>,
     /// The steps of background work that the real machine rolled back for the current command.
     pub undone: Vec<Step>,
@@ -480,8 +480,9 @@ pub struct Naive {
     /// The lower bound for new positions, lease tokens and KV versions, raised after a data loss so
     /// that none is reused.
     pub(crate) numbers_from: u64,
-    /// For the check that subscriptions take turns at scanning new messages. Maps each waiting
-    /// subscription to the first other subscription that got a turn while it waited.
+    /// Used to check that subscriptions take turns at scanning messages. The key is a subscription
+    /// that waits for its turn. The value is the first subscription that got a turn in the
+    /// meantime.
     pub(crate) passed_over: BTreeMap<(u64, u32), (u64, u32)>,
 }
 

@@ -1,4 +1,5 @@
-//! Limits on ready messages in the reference model. Everything is recounted for each message.
+//! Limits on ready messages in the reference model. For each check, the model counts the ready
+//! messages again instead of keeping a running total.
 
 use std::cmp::Reverse;
 
@@ -60,8 +61,9 @@ impl Queue {
                 .values()
                 .map(|sub| (self.ready_count_and_bytes(sub), sub.free_credit))
         };
-        // The limit ignores as many messages as the consumers' free credit covers, because those
-        // are leased at once. The last message of this publish always counts.
+        // Messages that fit in the consumers' free credit are leased at once, so they do not count
+        // against the limit. The exception is the last message of this publish, which always
+        // counts.
         let in_front = |length: u64, free| (length + count - 1).saturating_sub(free);
         if all().any(|((length, _), free)| in_front(length, free) + 1 > max_length) {
             let holds = all().map(|((length, _), _)| length).max().unwrap_or(0);

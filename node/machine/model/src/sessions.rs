@@ -10,8 +10,9 @@ use crate::fields;
 use crate::naive::{At, Consumer, Naive, Sub, invalid, take_step};
 use crate::namespaces::check;
 
-/// The maximum credit where a consumer can hold several messages that are ordered among each other.
-/// Requeueing one message may revoke all those leases at once, and this limit bounds that work.
+/// The maximum credit of a consumer in a totally ordered subscription, or in one that allows
+/// several leases per key. Requeueing one message there may revoke all the consumer's leases at
+/// once, and this limit bounds that work.
 const TOTAL_CREDIT_MAX: u32 = 768;
 
 impl Sub {

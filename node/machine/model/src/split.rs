@@ -121,8 +121,8 @@ impl Naive {
         own.released = Some(released.into());
     }
 
-    /// When a shard split begins, checks that its namespaces are unchanged. When the split is done,
-    /// stores their new placements.
+    /// When a shard split begins, checks that the namespaces to move still have the revisions that
+    /// the split expects. When the split is done, records the namespaces' new shard.
     pub(crate) fn record_split(&mut self, layout: &Layout) -> Result<(), Refusal> {
         let Some(split) = &layout.split else {
             return Ok(());

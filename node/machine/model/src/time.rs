@@ -514,8 +514,9 @@ impl Queue {
         }
     }
 
-    /// Drops the messages before `to` from the batches that overlap `from..to`. Returns an error if
-    /// any of those batches is still within the retention limits at `time_ms`.
+    /// Applies retention to the batches that overlap the positions `from..to`, but drops no message
+    /// at or after `to`. Returns an error if any of those batches is still within the retention
+    /// limits at `time_ms`.
     fn expire_batches(
         &mut self,
         time_ms: u64,
@@ -568,9 +569,9 @@ impl Sub {
         })
     }
 
-    /// Expires a lease. If the message is requeued or its key is parked, the leases of messages
-    /// ordered after it end too. Such a lease expires if its deadline has passed, and is revoked
-    /// otherwise.
+    /// Expires a lease. If the message is requeued or its key is parked, the leases of the messages
+    /// ordered after it end too. Each of those later leases expires if its own deadline has passed,
+    /// and is revoked otherwise.
     fn expire_lease(
         &mut self,
         position: u64,

@@ -1,5 +1,6 @@
-//! Tests that `explain` reports exactly the obstacles to delivery: each remedy removes its
-//! obstacle, and the queue is fully consumed once none is left.
+//! Tests that `explain` reports exactly the obstacles to delivery. The test applies a fix for each
+//! reported obstacle, and checks that the obstacle disappears. Once none is left, the queue must be
+//! fully consumed.
 
 use std::collections::BTreeMap;
 

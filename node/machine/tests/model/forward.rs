@@ -21,7 +21,8 @@ pub fn default_rules(queue: usize, sub: usize) -> Forward {
     }
 }
 
-/// Forward rules to `queues`, for three of the four reasons to give up on a message.
+/// Builds forward rules that target `queues`. Three of the four triggers (exhausted, parked,
+/// expired, dropped) get a rule, and `share` selects which.
 fn forward_rules_to(queues: &[&str], share: usize) -> Forward {
     let to = |event: usize| match (share + event) % 4 {
         3 => String::new(),

@@ -278,15 +278,15 @@ impl Machine {
         }
     }
 
-    /// Whether the model needs the state machine's report of background work for this command. A
-    /// full work budget lets all work finish, so usually it does not. The exceptions are ticks, and
-    /// publishes, which may share a stored chunk.
+    /// Whether the model must be told which background work the state machine did for this command.
+    /// Usually it need not, because all work finishes within a full work budget. Ticks always need
+    /// the report. So do publishes, because several may share a stored chunk.
     fn needs_steps(&self, op: &Op) -> bool {
         matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.defers_work
     }
 
-    /// Applies an entry to a copy of the state. Returns the background work of its last command,
-    /// the work that the command rolled back, and the resulting state.
+    /// Applies a Raft entry to a copy of the state. Returns the background work that the entry's
+    /// last command did, the work that this command rolled back, and the resulting state.
     fn dry_run(
         &self,
         clock_ms: u64,

@@ -179,8 +179,8 @@ pub fn op() -> impl Strategy<Value = Input> {
         1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Input::RecordAudit { act, long }),
         6 => namespaces::namespace_change().prop_map(Input::PutNamespace),
         1 => (0u32..=FORMAT_VERSION).prop_map(|to| Input::RaiseVersion { to }),
-        // Simulates a data loss. The restart number is small, so it is sometimes below positions
-        // and tokens that are already in use.
+        // Simulates a data loss. New positions and tokens then start at `numbers_from` or above.
+        // That bound is small, so it is sometimes below numbers that are already in use.
         1 => (0u64..60).prop_map(|numbers_from| Input::BeginEpoch { numbers_from }),
     ]
 }

@@ -54,9 +54,9 @@ pub fn revision() -> impl Strategy<Value = Revision> {
 }
 
 impl Begin {
-    /// Turns this choice into a subscription's start position. The state machine may still store
-    /// obsolete messages that the model does not know. While it may, this returns `Latest`, which
-    /// does not depend on them.
+    /// Turns this choice into a subscription's start position. Returns `Latest` if the state
+    /// machine may still store obsolete messages that the model has removed. `Latest` does not
+    /// depend on those messages.
     fn resolve_start(self, queue: Option<&Queue>) -> Start {
         let of = |kind: StartKind, at| Start {
             kind: kind.into(),

@@ -116,8 +116,7 @@ pub fn ack_and_publish(seq: u64, got: Delivery) -> Transact {
     }
 }
 
-/// A sample Raft entry for the golden files, whose publishes are grouped and share one stored
-/// chunk.
+/// A sample Raft entry for the golden files. Its publishes are grouped and share one stored chunk.
 pub fn sample_ops(version: u32) -> Bytes {
     let part = |key: &str| publish_to("joined", [key.to_owned()]);
     let transact = Transact {

@@ -1,4 +1,5 @@
-//! The state machine together with the reference model, which has to agree after every command.
+//! A test fixture that applies each command to the state machine and to the reference model, and
+//! checks that they agree.
 
 use prost::Message as _;
 use quorate_machine::MemoryStore;

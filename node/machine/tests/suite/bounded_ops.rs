@@ -18,8 +18,8 @@ use quorate_machine::limits::{
 };
 use quorate_machine::message::{Message, attributes};
 
-/// The most storage rows that a Raft entry may touch. That is the entry's work budget plus the rows
-/// of the longest batch, because a started batch deletion is always finished.
+/// The most storage rows that a Raft entry may touch: its work budget plus the rows of the longest
+/// batch. An entry that has begun to delete a batch finishes doing so, even beyond its budget.
 pub const ROWS_MAX: u64 = 30_000;
 /// The most rows that a command other than a tick may touch.
 const COMMAND_ROWS: u64 = 17_000;

@@ -108,8 +108,8 @@ fn remove_queue(name: &str) -> Op {
     })
 }
 
-/// Sample exchange commands for the golden files and other tests. Each is valid after those before
-/// it.
+/// Sample exchange commands for the golden files and other tests. They are valid if applied in
+/// order.
 pub fn sample_ops() -> Vec<Op> {
     let labels = vec![Label {
         name: "team".into(),

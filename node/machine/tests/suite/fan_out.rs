@@ -1,5 +1,5 @@
-//! Tests publishes that reach more queues than one Raft entry can serve, and bodies that queues
-//! share.
+//! Tests publishes to more queues than one Raft entry can serve. Also tests message bodies that are
+//! stored once and shared by several queues.
 
 use std::assert_matches;
 

@@ -345,8 +345,8 @@ pub fn publish_varied_messages() -> Vec<Op> {
     ]
 }
 
-/// Commands that leave three things in the state: a parked key, a key whose holder may lease more
-/// of that key's messages, and an individually parked message.
+/// Commands that leave a parked key and an individually parked message in the state. They also
+/// leave a consumer that holds a key and may lease more messages of that key.
 pub fn park_messages() -> Vec<Op> {
     let at = |position, token| Delivery {
         consumer: 4,

@@ -115,7 +115,8 @@ pub fn declare(name: &str, exchange: &str, labels: &[(&str, &str)]) -> Op {
 
 pub const AMQP: (&str, &str) = ("amqp.durable", "true");
 
-/// Sample commands for the golden files, which leave a row in each table added in format version 6.
+/// Sample commands for the golden files. They leave a row in each table that format version 6
+/// added.
 pub fn sample_ops() -> Vec<Op> {
     let ready_limit = Some(ReadyLimit {
         zero_length: true,

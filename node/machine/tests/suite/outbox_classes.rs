@@ -1,5 +1,5 @@
-//! Tests that one blocked dead letter or forwarded copy does not hold up the others, when the cause
-//! is its own route or content.
+//! Tests dead letters and forwarded copies that are blocked by their own route or content. Such a
+//! message must not hold up the others.
 
 use prost::Message as _;
 use quorate_machine::command::{
@@ -14,8 +14,8 @@ use crate::both::Both;
 use crate::exchanges::bind;
 use crate::outbox::{AMQP, declare, limited, target};
 
-/// Declares `jobs`, which holds one message and dead-letters the displaced one under that message's
-/// own routing key.
+/// Declares the queue `jobs`, which holds one message. Each new message displaces the previous one,
+/// which is dead-lettered with its original routing key.
 pub fn jobs(exchange: &str, labels: &[(&str, &str)]) -> Op {
     let Op::DeclareQueue(mut jobs) = declare("jobs", exchange, labels) else {
         unreachable!()

@@ -1,5 +1,6 @@
-//! Tests the changes in format version 2, such as permission checks on the owners of rules and
-//! routes, against the reference model. Version 1 entries keep their meaning.
+//! Tests the changes in format version 2 against the reference model. For example, version 2 checks
+//! the permissions of the user who set a forward rule or route. Entries of version 1 must keep
+//! their old behaviour.
 
 use bytes::Bytes;
 use prost::Message as _;

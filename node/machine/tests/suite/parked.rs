@@ -18,7 +18,7 @@ fn unpark(world: &mut World, action: Action, per_second: u32) -> (u64, u64) {
     }
 }
 
-/// A queue whose messages are all parked, and a consumer that would take each of them.
+/// A queue whose messages are all parked, and a consumer with enough credit to lease them all.
 fn world_with_parked(bodies: &[&str]) -> World {
     world_with_parked_in_order(Order::None, bodies)
 }

@@ -74,8 +74,8 @@ fn cancel(queue: &str, id: &str) -> Op {
     })
 }
 
-/// Sample commands for the golden files, which leave a row in each table for limits and message
-/// statuses. Positions and tokens start at `first`.
+/// Sample commands for the golden files. They leave a row in each table that stores limits or
+/// message statuses. Positions and tokens start at `first`.
 pub fn sample_ops(first: u64) -> Vec<Op> {
     let options = SubOptions {
         keep_status_ms: KEEP_MS,

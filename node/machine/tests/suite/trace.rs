@@ -207,7 +207,7 @@ fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
     }
 }
 
-/// With a small work budget, a Raft entry that overfills the trace evicts only some of the excess
+/// If a Raft entry with a small work budget overfills the trace, it evicts only some of the excess
 /// events.
 #[test]
 fn evicting_many_trace_events_is_spread_over_several_log_entries() {

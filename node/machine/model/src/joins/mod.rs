@@ -1,5 +1,5 @@
-//! Fan-ins and events in the reference model. Each name has one record in the KV of its home
-//! partition.
+//! Fan-ins and events in the reference model. Each fan-in or event is stored as one KV record in a
+//! single partition, called its home.
 
 mod publish;
 mod record;
@@ -181,8 +181,9 @@ impl Naive {
         )
     }
 
-    /// Builds the message to publish when a wait for an event ends. Only for waits that have no
-    /// delayed message as their timer. `None` if the target queue was purged or deleted.
+    /// Builds the message to publish when a wait for an event ends. Use it only if the wait's
+    /// timeout is not stored as a delayed message. Returns `None` if the target queue was purged or
+    /// deleted.
     fn untimed_waiter_message(&self, home: &Home, then: &Value) -> Option<Message> {
         let is_current = then["epoch"].is_null()
             || then["epoch"] == self.queue_epoch(home, text(&then["queue"]));

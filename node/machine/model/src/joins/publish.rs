@@ -1,5 +1,5 @@
-//! Publishes the messages that fan-ins and events trigger, and sets and cancels the timeouts of
-//! waits for events.
+//! Publishes the messages that fan-ins and events trigger. A wait for an event can have a timeout,
+//! which this module also sets and cancels.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,4 @@
-//! Waits for events whose timeout is not stored as a delayed message.
+//! Handles a wait for an event when the wait's timeout is not stored as a delayed message.
 
 use quorate_machine::command::{Op, Retain};
 use quorate_machine::limits::TIMERS_WITHDRAWN_MAX;
@@ -10,8 +10,8 @@ use crate::naive::Naive;
 use crate::namespaces::{parts, path};
 
 impl Naive {
-    /// Reschedules a wait for an event, or cancels the wait if `due_ms` is 0. Handles only waits
-    /// that have no delayed message as their timer, and returns whether it found one.
+    /// Reschedules a wait for an event, or cancels the wait if `due_ms` is 0. Applies only if the
+    /// wait's timeout is not stored as a delayed message. Returns whether it found such a wait.
     pub(crate) fn reschedule_untimed(
         &mut self,
         namespace: &str,

@@ -1,5 +1,5 @@
-//! Keeps the order by key when a running queue is partitioned: the new partitions wait until
-//! partition 0 has finished the older messages.
+//! Preserves per-key order when an existing queue is partitioned. The new partitions deliver
+//! nothing until partition 0 has finished the messages from before the partitioning.
 
 use quorate_machine::command::{Definition, OnExhausted, Order, Selector};
 use quorate_machine::limits::{CUT_CHECK_MS, CUT_PARKED_MAX};
@@ -32,8 +32,9 @@ impl Sub {
         self.is_paused || self.cut.is_held
     }
 
-    /// Whether the selector covers a parked message from before the partitioning, for which the
-    /// other partitions no longer wait. Newer messages with the same key may have overtaken it.
+    /// Whether the selector covers a parked message that newer messages with the same key may have
+    /// overtaken. That can happen if the message predates the queue's partitioning, and the other
+    /// partitions have stopped waiting for it.
     pub(crate) fn has_overtaken_parked(&self, selector: &Selector) -> bool {
         let is_selected = |position| {
             position >= selector.from_position
@@ -56,8 +57,9 @@ impl Sub {
         };
     }
 
-    /// The new partitions wait for the messages from before the partitioning. Returns the first
-    /// position that they still wait for, skipping at most `skips_left` parked messages.
+    /// The position of the first message from before the partitioning that the new partitions must
+    /// still wait for. Skips parked messages that do not block their key, but at most `skips_left`
+    /// of them.
     fn first_awaited_old_position(&self, skips_left: &mut u64) -> Option<u64> {
         let unchecked = self.cut.checked..self.cut.position;
         let unfinished = self.open().filter(|row| row.at != At::Done);

@@ -1,5 +1,5 @@
-//! Partition 0 decides every change of a partitioned queue, and the others adopt its whole
-//! definition.
+//! Keeps a partitioned queue's definition (its settings and subscriptions) equal in all partitions.
+//! Partition 0 applies each change, and relays the whole new definition to the other partitions.
 
 use prost::Message as _;
 use quorate_machine::command::{

@@ -36,7 +36,8 @@ pub struct Partitioning {
     pub origin: u64,
     /// The sequence number of the latest queue definition that this partition has applied.
     pub defined: u64,
-    /// In partition 0: the sequence number of the queue's last definition from before a data loss.
+    /// The sequence number of the last queue definition that survived a data loss. Set only in
+    /// partition 0.
     pub known: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Receives what another partition relays: each message once and in order, up to the first that is
-//! rejected.
+//! Receives the messages that another partition relays to this one. Messages are accepted in order,
+//! and duplicates are skipped. If a message is rejected, the later ones wait for a retry.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -115,8 +115,8 @@ impl Naive {
         })
     }
 
-    /// Accepts, out of order, the relayed batches that start child workflow runs or are addressed
-    /// to unfinished runs. Returns their sequence numbers.
+    /// Accepts some relayed batches ahead of blocked ones, and returns their sequence numbers. A
+    /// batch qualifies if it starts a child workflow run or is addressed to an unfinished run.
     fn receive_out_of_order(&mut self, command: &Relay, next: u64) -> Vec<u64> {
         let fitting = match self.hint.take() {
             Some(Hint::Overtaken(numbers)) => numbers,
@@ -196,9 +196,9 @@ impl Naive {
         })
     }
 
-    /// Checks that this partition is ready for messages that the sender assigned to it. The queue
-    /// here must not be an earlier or later queue of the same name, and its definition must be at
-    /// least as new as the sender's.
+    /// Checks that this partition can accept messages that the sending partition assigned to it.
+    /// Both partitions must mean the same queue, not an earlier or later one with the same name.
+    /// This partition's queue definition must also be at least as new as the sender's.
     fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
         let row = self.queue(&command.namespace, &command.queue)?.partitioning;
         if command

@@ -1,4 +1,5 @@
-//! Chooses the partition for messages that name none, and have no key or id.
+//! Chooses a partition in round-robin order for messages that have no explicit partition, key or
+//! id.
 
 use quorate_machine::command::{AvoidPartitions, Cargo};
 use quorate_machine::limits::STALLED_OUTBOX_MS;

@@ -76,8 +76,8 @@ impl Parcel {
     }
 }
 
-/// What a Raft entry did to a message that is relayed between partitions. It is recorded because it
-/// can only be checked against the models of all shards together.
+/// What a Raft entry did to a message that is relayed between partitions. One shard's model cannot
+/// check a relay alone, so it records these steps for a check across all shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Movement {
     /// A batch of messages or a queue definition was added to an outbox to another partition.
@@ -128,7 +128,8 @@ pub struct Transit {
     /// Partition 0's progress in receiving messages from partitions that lack the target queue.
     /// Keyed by namespace id, source partition and queue name.
     pub(super) passed: BTreeMap<(u32, u32, String), u64>,
-    /// The highest `Relay::floor` received, by namespace id and source partition.
+    /// The highest `Relay::floor` received, by namespace id and source partition. The source has
+    /// deleted all its batches with lower relay sequence numbers.
     pub(super) floors: BTreeMap<(u32, u32), u64>,
     /// The partitions that are down, by namespace id. Messages without a key are not placed in
     /// them.
@@ -142,9 +143,9 @@ pub struct Transit {
     pub(crate) is_joining: bool,
     /// Set while a workflow step is republished, so that its message id is not deduplicated.
     pub(crate) allows_duplicates: bool,
-    /// While a relayed change to a fan-in or event is applied: the partition that sent the change.
-    /// `None` unless that partition still has earlier messages to relay to the queue that the
-    /// change publishes to.
+    /// The partition that relayed the fan-in or event change that is being applied. The change may
+    /// publish a message to a queue. This field is set only if that partition still has earlier
+    /// messages to relay to the same queue.
     pub(crate) behind: Option<u32>,
     /// Whether the message being published ends a wait for an event, and replaces the delayed
     /// message that served as the wait's timer.
@@ -279,8 +280,8 @@ impl Naive {
 }
 
 impl Transit {
-    /// Keeps only part of the relay state. `has_way` selects the outboxes to keep. `has_id`
-    /// selects, by id, the namespaces that keep their record of what they have received.
+    /// Drops part of the relay state. An outbox is kept if `has_way` returns true for it. A
+    /// namespace's record of received messages is kept if `has_id` returns true for its id.
     pub(crate) fn retain(&mut self, has_way: &dyn Fn(&Way) -> bool, has_id: &dyn Fn(&u32) -> bool) {
         self.parcels.retain(|_, parcel| has_way(&parcel.way));
         self.progress_ms.retain(|way, _| has_way(way));

@@ -104,8 +104,8 @@ impl Run {
         self.ended_ms = Some(now_ms);
     }
 
-    /// The current journal. After a restart, it holds only the signals that were unread at the
-    /// restart, followed by the entries since then.
+    /// The run's current journal. If the run was restarted, the journal holds only the signals that
+    /// were unread at that time, followed by the later entries.
     pub fn journal(&self) -> Vec<(u64, Entry)> {
         let is_start = |entry: &Entry| entry.kind() == EntryKind::Started;
         let start = self.entries.iter().rposition(is_start).unwrap_or(0) as u64;
@@ -232,8 +232,8 @@ impl Queue {
         }
     }
 
-    /// Ends each workflow run if its message in the queue is finished, but no worker has recorded
-    /// the run's end.
+    /// Ends the workflow runs whose queue message has finished without a worker recording the run's
+    /// end.
     fn end_finished_runs(&mut self, now_ms: u64) {
         for (position, run) in self
             .runs

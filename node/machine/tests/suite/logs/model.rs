@@ -41,15 +41,15 @@ struct Model {
     producers: BTreeMap<u64, Producer>,
     is_compacted: bool,
     was_compacted: bool,
-    /// Once the subscription exists: the records that predate it and must be delivered to it, and
-    /// the offset after those records.
+    /// The records that the subscription must receive although they predate it, and the offset
+    /// after those records. `None` while there is no subscription.
     subscribed: Option<(Vec<Record>, u64)>,
 }
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Appends a batch: its producer, if any, and for each record its key and whether it has a
-    /// value.
+    /// Appends a batch. The first field is its producer, if any. The second gives each record's
+    /// key, and whether the record has a value.
     Append(Option<u64>, Vec<(u8, bool)>),
     /// Resends one of a producer's batches, selected by counting back from its last.
     Repeat(u64, usize),

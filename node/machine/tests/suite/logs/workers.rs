@@ -25,7 +25,7 @@ const RETRY_MS: u64 = 3 * LAG_MS;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Appends a batch: for each record, its key and whether it has a large value.
+    /// Appends a batch. Each pair gives a record's key, and whether the record has a large value.
     Append(Vec<(u8, bool)>),
     Work(Vec<Outcome>),
     TakeCopies,

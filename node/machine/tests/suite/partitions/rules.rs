@@ -1,5 +1,6 @@
-//! Tests what a partitioned queue refuses: settings that cannot hold across partitions, requests
-//! that would see only one, and KV keys that would have two values.
+//! Tests what a partitioned queue refuses: settings that cannot be enforced across partitions,
+//! requests that would see only one partition, and writes that would give a KV key different values
+//! in two partitions.
 
 use std::assert_matches;
 

@@ -56,7 +56,8 @@ fn timeout(of: u32, queue: &str) -> Join {
     }
 }
 
-/// A wait for the event `name`, whose message belongs to `partition`.
+/// A wait for the event `name`. The message that is published when the wait ends belongs to
+/// `partition`.
 pub fn wait(name: &str, queue: &str, partition: u32) -> Join {
     let key = format!("event/{name}");
     let message = Message {

@@ -1,5 +1,5 @@
-//! Tests that relayed signals, cancels and resumes overtake earlier messages that are blocked
-//! because the workflow rejects them.
+//! Tests relays in which earlier messages are blocked because the workflow rejects them. Later
+//! signals, cancels and resumes must overtake those messages.
 
 use std::assert_matches;
 
