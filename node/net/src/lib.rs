@@ -1,5 +1,6 @@
-//! What all protocols share between the network and the [service](quorate_service): listeners with
-//! connection limits, forwarding to the leader, and the HTTP server with health checks and metrics.
+//! The network layer that all protocols share, in front of the [service](quorate_service). It
+//! limits the connections on each port, forwards requests to the leader, and serves health checks
+//! and metrics over HTTP.
 
 pub mod credentials;
 pub mod forward;

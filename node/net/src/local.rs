@@ -1,5 +1,4 @@
-//! What a gateway in the node's process needs: a port, and connections to the client API without a
-//! network.
+//! Gives a gateway in the node's process its port, and in-memory connections to the client API.
 
 use std::io;
 

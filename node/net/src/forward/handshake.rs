@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Performs the follower's side of the handshake. `user` is the user named by the client's
 /// certificate.
-pub(super) async fn request(
+pub(super) async fn request_forwarding(
     io: &mut BoxedIo,
     protocol: Protocol,
     leader: MemberId,
@@ -88,9 +88,9 @@ pub fn split(
             None
         }
     };
-    // No concurrency limit is needed, because connection slots already limit the handshakes. With a
-    // lower limit here, silent connections could fill it. No new connection would then be accepted,
-    // so none could evict them.
+    // Do not limit the concurrent handshakes here, because connection slots already limit them.
+    // Connections that send nothing could use up a lower limit. The port would then stop accepting,
+    // and only a newly accepted connection can evict them.
     let raft_connections = incoming
         .map(classify)
         .buffer_unordered(usize::MAX)
@@ -162,7 +162,7 @@ mod tests {
         let server = Guarded::new(Box::new(server), slot, HTTP2_PREFACE_BYTES);
         let mut follower: BoxedIo = Box::new(follower);
         let (asked, accepted) = tokio::join!(
-            request(&mut follower, Protocol::Http, leader, user),
+            request_forwarding(&mut follower, Protocol::Http, leader, user),
             accept(server, Some(ME), clients)
         );
         assert_eq!(asked.is_ok(), accepted.is_ok());

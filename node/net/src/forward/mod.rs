@@ -195,7 +195,7 @@ impl Forwarder {
         // Mark the slot as busy, or it could be evicted as idle during the handshake.
         let _call = slot.begin_call();
         let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;
-        handshake::request(&mut io, self.1, id, connection.user.as_deref()).await?;
+        handshake::request_forwarding(&mut io, self.1, id, connection.user.as_deref()).await?;
         Link::establish(io, slot, id).await
     }
 }

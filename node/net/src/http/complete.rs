@@ -1,7 +1,8 @@
 //! Handles request bodies that are cut short or left unread.
 //!
-//! An HTTP/2 body that ends without END_STREAM fails. hyper 1.12 takes a reset with the code
-//! NO_ERROR for a normal end, so half of a cancelled upload would be stored.
+//! An HTTP/2 body that ends without END_STREAM is turned into an error here. hyper 1.12 treats a
+//! stream reset with the code NO_ERROR as a normal end, so half of a cancelled upload would
+//! otherwise be stored.
 //!
 //! The rest of a refused HTTP/1 body is read and discarded. Clients that send everything before
 //! they read would otherwise see a broken connection instead of the refusal.

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
     use crate::listen::slots::Slots;
 
-    fn guarded(slots: &Slots) -> (tokio::io::DuplexStream, Guarded) {
+    fn guarded_connection(slots: &Slots) -> (tokio::io::DuplexStream, Guarded) {
         let (client, server) = tokio::io::duplex(64);
         (
             client,
@@ -216,7 +216,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn connection_that_sends_no_request_is_closed() {
         let slots = Slots::new("tests", 9);
-        let (mut client, mut server) = guarded(&slots);
+        let (mut client, mut server) = guarded_connection(&slots);
         client.write_all(b"abc").await.expect("room");
         let mut bytes = [0; 4];
         let read = server.read_exact(&mut bytes).await;
@@ -229,7 +229,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn connection_may_idle_after_its_first_bytes() {
         let slots = Slots::new("tests", 9);
-        let (mut client, mut server) = guarded(&slots);
+        let (mut client, mut server) = guarded_connection(&slots);
         client.write_all(b"abcd").await.expect("room");
         let mut bytes = [0; 4];
         server.read_exact(&mut bytes).await.expect("four bytes");
@@ -243,7 +243,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn write_fails_after_the_server_evicts_the_connection() {
         let slots = Slots::new("tests", 1);
-        let (_client, mut server) = guarded(&slots);
+        let (_client, mut server) = guarded_connection(&slots);
         server.write_all(b"abcd").await.expect("room");
         server.slot.request_close();
         let written = server.write_all(b"abcd").await;
@@ -256,7 +256,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_connection_is_aborted_when_a_new_one_needs_its_slot() {
         let slots = Slots::new("tests", 1);
-        let (mut client, mut server) = guarded(&slots);
+        let (mut client, mut server) = guarded_connection(&slots);
         client.write_all(b"abcd").await.expect("room");
         let mut bytes = [0; 4];
         server.read_exact(&mut bytes).await.expect("four bytes");

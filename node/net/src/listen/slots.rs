@@ -1,9 +1,9 @@
 //! Limits the number of connections on one port.
 //!
-//! Each connection holds a slot. When all slots are taken, a new connection evicts the longest-idle
-//! one, which has no open call, so its client only has to reconnect. If no connection is idle, the
-//! new one is closed. Idle connections therefore cannot lock out other clients, and one port cannot
-//! use up another's file descriptors.
+//! Each connection holds a slot. A connection is idle while it has no open call. When all slots are
+//! taken, a new connection evicts the one that has been idle longest, whose client only has to
+//! reconnect. If no connection is idle, the new one is closed. Idle connections therefore cannot
+//! lock out other clients, and one port cannot use up another's file descriptors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -58,7 +58,7 @@ impl<T: AsyncRead> Sliced<T> {
 impl Slicer {
     /// Rewrites the frames in `input` as slices, as far as they fit into `out`. Returns the number
     /// of input bytes consumed.
-    fn convert(&mut self, input: &[u8], out: &mut ReadBuf<'_>) -> io::Result<usize> {
+    fn slice_frames(&mut self, input: &[u8], out: &mut ReadBuf<'_>) -> io::Result<usize> {
         let mut rest = input;
         while out.remaining() > 0 {
             if !self.unread.is_empty() {
@@ -122,13 +122,13 @@ impl<T: AsyncRead + Unpin> AsyncRead for Sliced<T> {
             return Pin::new(io).poll_read(cx, out);
         };
         let space = out.remaining();
-        slicer.convert(&[], out)?;
+        slicer.slice_frames(&[], out)?;
         while space > 0 && out.remaining() == space {
             let input = ready!(Pin::new(&mut *io).poll_fill_buf(cx))?;
             if input.is_empty() {
                 break;
             }
-            let used = slicer.convert(input, out)?;
+            let used = slicer.slice_frames(input, out)?;
             Pin::new(&mut *io).consume(used);
         }
         Poll::Ready(Ok(()))

@@ -232,7 +232,10 @@ impl BudgetedBody {
             while missing > 0 {
                 let next = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx));
                 let Ok(Ok(frame)) = upload.unless_overdue(timeout_at(deadline, next)).await else {
-                    return Err((budgets.0.to_status)(timed_out(length - missing, length)));
+                    return Err((budgets.0.to_status)(timeout_error(
+                        length - missing,
+                        length,
+                    )));
                 };
                 let data = frame.transpose()?.and_then(|it| it.into_data().ok());
                 let mut data = data.ok_or_else(|| refuse(UploadError::Closed))?;
@@ -278,7 +281,7 @@ impl BudgetedBody {
         std::task::ready!(timer.as_mut().poll(cx));
         let length = self.message.length;
         if self.message.has_length() {
-            return Poll::Ready(timed_out(length - self.message.missing, length));
+            return Poll::Ready(timeout_error(length - self.message.missing, length));
         }
         let seconds = FIRST_MESSAGE_TIMEOUT.as_secs();
         let message = format!("no request received within {seconds} s of opening the call");
@@ -292,7 +295,7 @@ fn too_many_uploads() -> Description {
     Description::new(Reason::Overloaded, message).action("send fewer large requests at once")
 }
 
-fn timed_out(received: usize, length: usize) -> Description {
+fn timeout_error(received: usize, length: usize) -> Description {
     let message = format!("timed out reading the request: received {received} of {length} bytes");
     Description::new(Reason::Overloaded, message)
         .action("send smaller messages, or use a faster connection")

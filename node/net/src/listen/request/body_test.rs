@@ -132,7 +132,7 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
 async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     let budgets = budgets();
     let half = || vec![message(LONG)[..99].to_vec()];
-    let _stalled = stall(&budgets).await;
+    let _stalled = start_stalled_messages(&budgets).await;
     let mut third = budgeted_body(vec![[message(10), half().concat()].concat()], &budgets);
     assert_eq!(
         ready_frame_sizes(&mut third).await,
@@ -157,7 +157,7 @@ fn body_with_wrong_token(budgets: &HalfRead) -> BudgetedBody {
 #[tokio::test(start_paused = true)]
 async fn a_large_message_with_wrong_credentials_does_not_become_an_upload() {
     let budgets = budgets();
-    let _stalled = stall(&budgets).await;
+    let _stalled = start_stalled_messages(&budgets).await;
     let mut last_to_fit = body_with_wrong_token(&budgets);
     assert_eq!(ready_frame_sizes(&mut last_to_fit).await, [99]);
     let (took, says) = wait_for_error(&mut body_with_wrong_token(&budgets)).await;
@@ -167,7 +167,7 @@ async fn a_large_message_with_wrong_credentials_does_not_become_an_upload() {
 #[tokio::test(start_paused = true)]
 async fn an_upload_that_finds_no_space_is_refused_in_time() {
     let budgets = budgets();
-    let _stalled = stall(&budgets).await;
+    let _stalled = start_stalled_messages(&budgets).await;
     // There is no spool, and these take all the memory that this user may have for uploads.
     let mut others =
         Vec::from_iter((0..7).map(|_| budgets.begin_upload("user ", Size::Exactly(LONG))));
@@ -182,7 +182,7 @@ async fn an_upload_that_finds_no_space_is_refused_in_time() {
 
 /// Starts two messages that stall after 99 bytes. Together they hold all the memory that their
 /// sender may reserve.
-async fn stall(budgets: &HalfRead) -> [BudgetedBody; 2] {
+async fn start_stalled_messages(budgets: &HalfRead) -> [BudgetedBody; 2] {
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut stalled = [(); 2].map(|()| budgeted_body(half(), budgets));
     for body in &mut stalled {
@@ -194,7 +194,7 @@ async fn stall(budgets: &HalfRead) -> [BudgetedBody; 2] {
 #[tokio::test(start_paused = true)]
 async fn stalled_messages_do_not_delay_another_of_the_same_sender_and_size() {
     let budgets = budgets();
-    let _stalled = stall(&budgets).await;
+    let _stalled = start_stalled_messages(&budgets).await;
     let sent = [message(10), message(LONG), message(LONG), message(10)].concat();
     // The first long message's header is split between two pieces.
     let pieces = [&sent[..17]]
@@ -213,7 +213,7 @@ async fn stalled_messages_do_not_delay_another_of_the_same_sender_and_size() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_has_a_limited_number_of_uploads_and_each_has_a_deadline() {
     let budgets = budgets();
-    let _stalled = stall(&budgets).await;
+    let _stalled = start_stalled_messages(&budgets).await;
     let slots = Slots::new("tests", 2);
     let one = slots.take();
     let other = slots.take();

@@ -1,10 +1,12 @@
 //! Memory limits and timeouts for partially received requests.
 //!
-//! The server buffers each gRPC message until it is complete. An incomplete message reserves its
-//! full length, taken from its header, from a node-wide budget. If that is not free, the message
-//! is collected as an [`Upload`] instead, so that it never waits for a stalled sender. A started
-//! message must complete by a deadline, and a call's first message also has a deadline to start.
-//! Small messages have separate budgets, so large publishes do not affect acks and reads.
+//! The server buffers each gRPC message until it is complete. An incomplete message reserves memory
+//! from a node-wide budget, for the full length that its header declares. If that much is not free,
+//! the message is collected as an [`Upload`] instead, which can spill to disk. The message thus
+//! never waits for memory that a stalled sender holds.
+//!
+//! A started message must complete by a deadline, and a call's first message also has a deadline to
+//! start. Small messages have separate budgets, so large publishes do not affect acks and reads.
 //!
 //! An HTTP request is always received as an upload, and charged to its namespace. The namespace of
 //! an incomplete gRPC message is unknown, so gRPC messages get one share of memory for each
