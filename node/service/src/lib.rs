@@ -271,7 +271,7 @@ impl Service {
         context: &Context,
         command: C,
     ) -> Result<C::Reply, CommandError> {
-        let command = check(context, command.into())?;
+        let command = validate_and_authorize(context, command.into())?;
         typed_reply::<C>(self.propose_any(context, command, None).await?)
     }
 
@@ -350,7 +350,7 @@ impl Service {
         context: &Context,
         command: impl Into<Op>,
     ) -> Result<Pending, CommandError> {
-        let command = check(context, command.into())?;
+        let command = validate_and_authorize(context, command.into())?;
         let permit = self
             .0
             .admission
@@ -394,7 +394,7 @@ impl Service {
 
 /// Validates and authorizes a client's command up front, so that an invalid, oversized or forbidden
 /// one costs no log entry.
-fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
+fn validate_and_authorize(context: &Context, op: Op) -> Result<Measured, CommandError> {
     if !planted(Bug::CheckSkipped) {
         op.validate()?;
     }
@@ -424,7 +424,10 @@ fn memory_cost(command: &Measured) -> usize {
 }
 
 /// Extracts a command's typed reply from the result of its proposal.
-fn reply<C: Ask>(shard: &Shard, answer: proposal::Answer) -> Result<C::Reply, CommandError> {
+fn extract_reply<C: Ask>(
+    shard: &Shard,
+    answer: proposal::Answer,
+) -> Result<C::Reply, CommandError> {
     typed_reply::<C>(answer.map_err(|e| shard.not_done(e))??)
 }
 

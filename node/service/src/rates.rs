@@ -71,7 +71,10 @@ impl Service {
                 && context.permit(Need::Any(&name.queue)).is_ok()
         };
         let steps = context.served()?.rates.lock().steps(span);
-        Ok(steps.iter().map(|step| step.point(is_wanted)).collect())
+        Ok(steps
+            .iter()
+            .map(|step| step.sum_into_point(is_wanted))
+            .collect())
     }
 }
 

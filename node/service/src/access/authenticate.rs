@@ -100,7 +100,7 @@ impl Service {
         }
         let lookup = || {
             let catalogue = directory.catalogue();
-            let found = self.look_up(
+            let found = self.look_up_credentials(
                 Users::<StateReader<'_>>::Copy(&catalogue),
                 credentials,
                 directory.now_ms(),
@@ -129,7 +129,8 @@ impl Service {
         credentials: &Credentials,
     ) -> Result<Principal, AdmitError> {
         let now_ms = shard.time.likely_ms();
-        let first = self.look_up(Users::State(&shard.state().read()), credentials, now_ms)?;
+        let first =
+            self.look_up_credentials(Users::State(&shard.state().read()), credentials, now_ms)?;
         match self.finish_authentication(first).await? {
             Ok(principal) => return Ok(principal),
             Err(why) => {
@@ -142,7 +143,7 @@ impl Service {
         // Retry with a linearizable read, because a new leader may not have applied all entries
         // yet.
         let again = shard
-            .read(|state| self.look_up(Users::State(state), credentials, now_ms))
+            .read(|state| self.look_up_credentials(Users::State(state), credentials, now_ms))
             .await?
             .0?;
         let decided = self.finish_authentication(again).await?;
@@ -239,7 +240,7 @@ impl Service {
                 .unwrap_or(true)
     }
 
-    fn look_up(
+    fn look_up_credentials(
         &self,
         users: Users<'_, impl Read>,
         credentials: &Credentials,

@@ -110,7 +110,7 @@ impl Fetched {
     /// # Errors
     /// The text is not a JWK set, or contains no supported key. The previous keys are kept.
     pub fn replace(&self, text: &[u8]) -> Result<(), String> {
-        let new = parse(text)?;
+        let new = parse_key_set(text)?;
         let mut keys = self.keys.lock();
         if **keys != new {
             tracing::info!("loaded new JWT signing keys from the issuer");
@@ -128,7 +128,7 @@ impl Fetched {
 }
 
 /// Parses a JWK set. Skips keys of unknown kinds, as RFC 7517 section 5 asks.
-fn parse(text: &[u8]) -> Result<JwkSet, String> {
+fn parse_key_set(text: &[u8]) -> Result<JwkSet, String> {
     #[derive(Deserialize)]
     struct Unparsed {
         keys: Vec<serde_json::Value>,
@@ -207,7 +207,7 @@ impl Jwt {
                 let file = path.clone();
                 let read = move || {
                     let text = quorate_tls::text_file(&path)?;
-                    parse(text.as_bytes()).map_err(|problem| Error::of(&path, problem))
+                    parse_key_set(text.as_bytes()).map_err(|problem| Error::of(&path, problem))
                 };
                 Source::File(Live::new("JWT signing keys", [file.as_path()], read)?)
             }

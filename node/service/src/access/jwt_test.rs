@@ -11,7 +11,7 @@ fn base64(bytes: &[u8]) -> String {
 }
 
 /// A signing key and its public JWK.
-fn key(id: &str) -> (KeyPair, Value) {
+fn generate_key(id: &str) -> (KeyPair, Value) {
     let pair = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
     let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": id, "x": base64(pair.der_bytes()) });
     (pair, jwk)
@@ -21,7 +21,7 @@ fn encode(part: &Value) -> String {
     base64(part.to_string().as_bytes())
 }
 
-fn signed(key: &KeyPair, id: Option<&str>, claims: &Value) -> Secret {
+fn sign_token(key: &KeyPair, id: Option<&str>, claims: &Value) -> Secret {
     let header = json!({ "alg": "EdDSA", "kid": id });
     let message = format!("{}.{}", encode(&header), encode(claims));
     let signature = key.sign(message.as_bytes()).expect("signed");
@@ -48,8 +48,8 @@ fn issuer(keys: Keys) -> Issuer {
 
 #[test]
 fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_keys() {
-    let (_, old) = key("a");
-    let (key, new) = key("b");
+    let (_, old) = generate_key("a");
+    let (key, new) = generate_key("b");
     let jwt = Jwt::new(Issuer {
         user_claim: "email".into(),
         ..issuer(Keys::Url("https://sso".into()))
@@ -61,7 +61,7 @@ fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_
             .replace(json!({ "keys": [key] }).to_string().as_bytes())
             .expect("a key")
     };
-    let token = signed(
+    let token = sign_token(
         &key,
         Some("b"),
         &claims(&[("email", json!("ada@example.org"))]),
@@ -90,16 +90,16 @@ fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_
 #[tokio::test(start_paused = true)]
 async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     let dir = std::env::temp_dir().join(format!("quorate-jwt-{}", std::process::id()));
-    let (first, jwk) = key("a");
-    let (second, other) = key("b");
+    let (first, jwk) = generate_key("a");
+    let (second, other) = generate_key("b");
     std::fs::write(&dir, json!({ "keys": [jwk] }).to_string()).expect("written");
     let jwt = Jwt::new(issuer(Keys::File(dir.clone()))).expect("keys");
-    let good = signed(&first, Some("a"), &claims(&[]));
+    let good = sign_token(&first, Some("a"), &claims(&[]));
     let user = |token: &Secret, now_ms| jwt.shown(token, now_ms).ok().map(|shown| shown.user);
     assert!(is_one(&good));
     assert_eq!(user(&good, NOW_MS).as_deref(), Some("ada"));
     assert_eq!(
-        user(&signed(&first, None, &claims(&[])), NOW_MS).as_deref(),
+        user(&sign_token(&first, None, &claims(&[])), NOW_MS).as_deref(),
         Some("ada"),
         "there is one key"
     );
@@ -107,7 +107,7 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
         user(&good, NOW_MS + 659_000).is_some() && user(&good, NOW_MS + 661_000).is_none(),
         "it ends"
     );
-    let soon = signed(
+    let soon = sign_token(
         &first,
         Some("a"),
         &claims(&[("nbf", json!(NOW_MS / 1000 + 300))]),
@@ -115,14 +115,14 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     assert!(user(&soon, NOW_MS).is_none() && user(&soon, NOW_MS + 300_000).is_some());
     let no_end = json!({ "iss": "https://sso", "aud": "quorate", "sub": "ada" });
     for (what, token) in [
-        ("another key", signed(&second, Some("a"), &claims(&[]))),
+        ("another key", sign_token(&second, Some("a"), &claims(&[]))),
         (
             "a key that nobody knows",
-            signed(&first, Some("c"), &claims(&[])),
+            sign_token(&first, Some("c"), &claims(&[])),
         ),
         (
             "another issuer",
-            signed(
+            sign_token(
                 &first,
                 Some("a"),
                 &claims(&[("iss", json!("https://evil"))]),
@@ -130,9 +130,9 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
         ),
         (
             "for others",
-            signed(&first, Some("a"), &claims(&[("aud", json!("mail"))])),
+            sign_token(&first, Some("a"), &claims(&[("aud", json!("mail"))])),
         ),
-        ("without an end", signed(&first, Some("a"), &no_end)),
+        ("without an end", sign_token(&first, Some("a"), &no_end)),
         ("nonsense", Secret::new("a.b.c".into())),
         (
             "no signature",
@@ -149,21 +149,21 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     std::fs::write(&dir, json!({ "keys": [other] }).to_string()).expect("written");
     tokio::time::advance(std::time::Duration::from_secs(2)).await;
     assert_eq!(user(&good, NOW_MS), None);
-    assert!(user(&signed(&second, Some("b"), &claims(&[])), NOW_MS).is_some());
+    assert!(user(&sign_token(&second, Some("b"), &claims(&[])), NOW_MS).is_some());
     std::fs::remove_file(dir).expect("it was there");
 }
 
 #[test]
 fn signing_keys_are_cached_until_replaced_and_an_unknown_key_id_triggers_a_fetch() {
-    let (first, jwk) = key("a");
-    let (second, other) = key("b");
+    let (first, jwk) = generate_key("a");
+    let (second, other) = generate_key("b");
     let keys = Keys::Url("https://sso/keys".into());
     let jwt = Jwt::new(issuer(keys)).expect("no file");
     let (url, fetched) = jwt.to_fetch().expect("they are to be fetched");
     assert_eq!(url, "https://sso/keys");
     let holds = |token: &Secret| jwt.shown(token, NOW_MS).is_ok();
     let [of_a, of_b] =
-        [(&first, "a"), (&second, "b")].map(|(key, id)| signed(key, Some(id), &claims(&[])));
+        [(&first, "a"), (&second, "b")].map(|(key, id)| sign_token(key, Some(id), &claims(&[])));
     assert!(!holds(&of_a), "nothing was fetched yet");
     fetched
         .replace(json!({ "keys": [jwk] }).to_string().as_bytes())
@@ -194,7 +194,7 @@ fn signing_keys_of_unsupported_types_are_skipped() {
         json!({ "kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "x", "x": "AA", "y": "AA" });
     let set = |keys: Value| parse(json!({ "keys": keys }).to_string().as_bytes());
     assert!(
-        set(json!([unknown, key("a").1]))
+        set(json!([unknown, generate_key("a").1]))
             .expect("one is known")
             .find("a")
             .is_some()

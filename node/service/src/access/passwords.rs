@@ -103,7 +103,7 @@ impl Passwords {
         let _waiting = waiting.try_acquire().map_err(|_| Busy)?;
         let _running = running.acquire().await.map_err(|_| Busy)?;
         // Check the cache again, because another connection may have just verified this password.
-        // When a user changes, all of the user's connections authenticate at once.
+        // That is likely after a change to a user, when all its connections authenticate at once.
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }

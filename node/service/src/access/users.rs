@@ -67,7 +67,7 @@ impl Service {
         change
             .grant
             .into_iter()
-            .for_each(|one| grant(&mut user.grants, one));
+            .for_each(|one| add_grant(&mut user.grants, one));
         user.tokens.extend(token.map(|(name, hash)| ApiToken {
             name,
             hash,
@@ -122,10 +122,11 @@ impl Service {
                 user.scram.clear();
                 user.tokens.retain(|token| !is_session(token));
             }
-            less.iter().for_each(|one| revoke(&mut user.grants, one));
+            less.iter()
+                .for_each(|one| remove_grant(&mut user.grants, one));
             more.iter()
                 .cloned()
-                .for_each(|one| grant(&mut user.grants, one));
+                .for_each(|one| add_grant(&mut user.grants, one));
             Ok(())
         };
         let done = self.change_user(context, name, changed).await;
@@ -413,8 +414,9 @@ impl Service {
         }
     }
 
-    /// Waits until a change to a user has reached the other nodes, and returns the change's result,
-    /// `done`. If the change revokes access, waits until every data shard has the change.
+    /// Waits until a change to a user has reached the other nodes, then returns `done`, the result
+    /// of proposing that change. Set `revokes` if the change takes access away. The call then waits
+    /// until every data shard has the change.
     pub(crate) async fn await_propagation(
         &self,
         context: &Context,
@@ -494,7 +496,7 @@ fn check_permission_count(change: &Change) -> Result<(), Refusal> {
 }
 
 /// Adds a grant, merging it into an existing one for the same resource.
-fn grant(grants: &mut Vec<Grant>, more: Grant) {
+fn add_grant(grants: &mut Vec<Grant>, more: Grant) {
     match grants.iter_mut().find(|one| is_same_resource(one, &more)) {
         Some(one) => {
             one.permissions.extend(more.permissions);
@@ -505,7 +507,7 @@ fn grant(grants: &mut Vec<Grant>, more: Grant) {
     }
 }
 
-fn revoke(grants: &mut Vec<Grant>, less: &Grant) {
+fn remove_grant(grants: &mut Vec<Grant>, less: &Grant) {
     for one in grants.iter_mut().filter(|one| is_same_resource(one, less)) {
         one.permissions
             .retain(|permission| !less.permissions.contains(permission));

@@ -120,7 +120,7 @@ impl Service {
                 // reports why.
                 let _ = part.steps.send(true).await;
                 while let Some(bytes) = part.pieces.next().await {
-                    send(
+                    send_in_pieces(
                         bytes.map_err(|why| Part::backup_error(part.id, &why))?,
                         &mut throttle,
                         pieces,
@@ -148,7 +148,7 @@ pub(crate) async fn send_snapshot(
     pieces: &Pieces,
 ) -> Result<(), QueryError> {
     while let Some(bytes) = backup.next().await.map_err(to_query_error)? {
-        send(bytes, throttle, pieces).await?;
+        send_in_pieces(bytes, throttle, pieces).await?;
     }
     Ok(())
 }
@@ -164,7 +164,7 @@ pub(crate) async fn abort_if_space_needed(
     }
 }
 
-async fn send(
+async fn send_in_pieces(
     mut bytes: Bytes,
     throttle: &mut Throttle,
     pieces: &Pieces,

@@ -1,9 +1,11 @@
-//! Opens the snapshots of all shards as a consistent cut: no snapshot lacks a message that another
-//! shard has already relayed and trimmed, and no snapshot contains a relayed message that its
-//! source has not committed.
+//! Opens the snapshots of all shards as a consistent cut. Shards relay messages to each other, so
+//! the cut has to ensure two things:
+//!
+//! * If the source's snapshot has already dropped a relayed message, the target's snapshot has it.
+//! * If the target's snapshot has a relayed message, the source's snapshot has committed it.
 //!
 //! Every leader pauses incoming relays. Then the leaders open their snapshots, shard 0 last, and
-//! resume the relays. A leader that lost its term or waited too long fails the cut.
+//! resume the relays. The cut fails if a leader's term changes, or if a leader waits too long.
 
 use std::time::Duration;
 

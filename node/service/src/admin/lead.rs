@@ -32,8 +32,8 @@ impl Service {
     /// Transfers leadership to the member `to`, and returns the leader's name. If `to` is empty,
     /// chooses the member with the longest log among those with healthy disks.
     ///
-    /// `instead_of` optionally names the leader that the caller wants to replace. If `to` is empty
-    /// and that node no longer leads, nothing happens, so a retry does not transfer twice.
+    /// `instead_of` makes a call with an empty `to` safe to retry. It is the name of the leader
+    /// that the caller wants to replace, or empty. If another node leads by now, nothing happens.
     ///
     /// # Errors
     /// See [`LeadError`]. Only the leader can do this.

@@ -38,8 +38,8 @@ impl Service {
         let replica = &self.shard(context)?.replica;
         let me = replica.me();
         let membership = replica.membership();
-        // A Raft group that missed the shard's last recovery is not allowed to serve. Even if that
-        // group has a majority, it must not prevent a new recovery.
+        // Check whether this replica's Raft group missed the shard's last forced recovery. Such a
+        // group may not serve, so even its majority must not prevent a new recovery.
         let directory = &self.0.directory;
         let is_superseded = directory.lacks_recovery(replica)
             && !directory

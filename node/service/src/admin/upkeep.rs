@@ -59,14 +59,20 @@ impl Service {
         let context = Context::new(Principal::Node, String::new(), Some(served));
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if let Err(LeadError::Unfit(why)) = self.compact_one(&context, above_bytes).await {
+            if let Err(LeadError::Unfit(why)) =
+                self.compact_next_member(&context, above_bytes).await
+            {
                 tracing::warn!("automatic compaction failed: {why}");
                 tokio::time::sleep(FAILED_PAUSE).await;
             }
         }
     }
 
-    async fn compact_one(&self, context: &Context, above_bytes: u64) -> Result<(), LeadError> {
+    async fn compact_next_member(
+        &self,
+        context: &Context,
+        above_bytes: u64,
+    ) -> Result<(), LeadError> {
         let shard = self.shard(context)?;
         shard.check_leader()?;
         let mut accounts = self

@@ -2,8 +2,8 @@
 //! them in memory, so they reset when the leader changes.
 //!
 //! Uses the generic cell rate algorithm (GCRA, ITU-T I.371). Up to one second of unused allowance
-//! can be spent as a burst. A large request that exceeds the allowance leaves a debt, and smaller
-//! ones keep a share of the rate until it is paid.
+//! can be spent as a burst. A large request may exceed the allowance, and the excess becomes a
+//! debt. While that debt is paid off, smaller requests still get a share of the rate.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,13 +58,14 @@ struct Usage {
     refreshed_at: Instant,
     /// The time at which all usage so far is paid off at the allowed rate.
     until: Instant,
-    /// When the rate limit debt from large requests and from `borrow` will be paid off.
+    /// When the debt from large requests and from [`Self::take_in_advance`] will be paid off.
     borrowed_until: Instant,
     /// For each of the size [`CLASSES`]: when the class's usage is paid off at its own fraction of
     /// the rate. These times apply only until `borrowed_until`.
     shares_until: [Instant; CLASSES.len()],
-    /// When recent `borrow` calls are paid off at half the allowed rate. Calls within that half get
-    /// the shortest pause, so that an old debt does not block small publishes.
+    /// When recent calls of [`Self::take_in_advance`] are paid off at half the allowed rate. Calls
+    /// that stay within that rate get the shortest pause, so that an old debt does not block small
+    /// publishes.
     cheap_until: Instant,
 }
 
@@ -114,7 +115,7 @@ impl Usage {
 
     /// Consumes `amount` in advance, and returns how long the publisher must pause afterwards.
     /// Fails with the existing debt if that is too high.
-    fn borrow(
+    fn take_in_advance(
         &mut self,
         amount: u64,
         now: Instant,
@@ -231,7 +232,7 @@ impl RateLimiter {
         pause_max: Duration,
     ) -> Result<Duration, Duration> {
         update_usage(&self.namespaces, namespace, quota, |usage, now| {
-            usage.borrow(messages, now, pause_max)
+            usage.take_in_advance(messages, now, pause_max)
         })
     }
 
@@ -319,7 +320,7 @@ mod tests {
     async fn others_keep_half_of_the_rate_until_a_debt_is_paid() {
         let began = Instant::now();
         let mut usage = Usage::new(10, began);
-        assert_eq!(usage.borrow(400, began, PAUSE_MAX), Ok(PAUSE_MAX));
+        assert_eq!(usage.take_in_advance(400, began, PAUSE_MAX), Ok(PAUSE_MAX));
         let waits = (0..10_000).map(|step| {
             usage
                 .take(1, began + step * Duration::from_millis(10))
@@ -342,12 +343,12 @@ mod tests {
         let mut usage = Usage::new(100, now);
         assert_eq!(
             (0..9)
-                .filter(|_| usage.borrow(10_000, now, PAUSE_MAX).is_ok())
+                .filter(|_| usage.take_in_advance(10_000, now, PAUSE_MAX).is_ok())
                 .count(),
             4
         );
         assert_eq!(
-            usage.borrow(1, now, PAUSE_MAX),
+            usage.take_in_advance(1, now, PAUSE_MAX),
             Ok(Duration::from_millis(10))
         );
     }
@@ -359,7 +360,9 @@ mod tests {
         let mut turns = [began; 20];
         for _ in 0..100_000 {
             turns.sort_unstable();
-            turns[0] += usage.borrow(10, turns[0], PAUSE_MAX).expect("it is taken");
+            turns[0] += usage
+                .take_in_advance(10, turns[0], PAUSE_MAX)
+                .expect("it is taken");
         }
         assert!((9500..=10_000).contains(&(turns[0] - began).as_secs()));
     }

@@ -38,8 +38,8 @@ const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
 /// The budget for large responses, in bytes. It is sized so that the largest message still fits
 /// when one namespace holds its full share.
 const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
-/// The minimum charge for a response, in bytes. If a client does not read, the transport buffers
-/// more data than just the response.
+/// The minimum charge for a response, in bytes. Even a tiny response is charged this much, because
+/// the transport buffers more than just the response for a client that does not read.
 pub const LEAST_BYTES: usize = 64 * 1024;
 
 /// A node's memory budget for unread responses. Clones share it.

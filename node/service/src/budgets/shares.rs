@@ -32,7 +32,7 @@ impl Service {
     /// # Errors
     /// The wait would exceed `WAIT_TIMEOUT`.
     pub(crate) async fn throttle_request(&self, context: &Context) -> Result<(), Overload> {
-        wait_briefly(|| self.charge_request(context)).await
+        charge_with_short_wait(|| self.charge_request(context)).await
     }
 
     /// Charges a call's messages to the namespace's rate limit, waiting briefly if necessary.
@@ -44,7 +44,7 @@ impl Service {
         context: &Context,
         messages: u64,
     ) -> Result<(), Overload> {
-        wait_briefly(|| self.charge_messages(context, messages)).await
+        charge_with_short_wait(|| self.charge_messages(context, messages)).await
     }
 
     /// Counts messages against the rate limit, and returns how long their publisher has to pause.
@@ -109,7 +109,9 @@ impl Service {
     }
 }
 
-async fn wait_briefly(take: impl Fn() -> Result<(), (Overload, Duration)>) -> Result<(), Overload> {
+async fn charge_with_short_wait(
+    take: impl Fn() -> Result<(), (Overload, Duration)>,
+) -> Result<(), Overload> {
     let begun = Instant::now();
     while let Err((why, wait)) = take() {
         if begun.elapsed() + wait > WAIT_TIMEOUT {

@@ -63,14 +63,14 @@ impl DiskSpool {
         let (reply, result) = oneshot::channel();
         let jobs = self.jobs.get_or_init(|| self.start_thread());
         let _ = jobs.send(Box::new(move |file| {
-            let _ = reply.send(work(file).inspect_err(warn));
+            let _ = reply.send(work(file).inspect_err(log_spool_error));
             drop(slot);
         }));
         result.await.map_err(io::Error::other)?
     }
 }
 
-fn warn(error: &io::Error) {
+fn log_spool_error(error: &io::Error) {
     tracing::warn!(%error, "cannot keep a partially received message on disk");
 }
 
@@ -94,7 +94,8 @@ impl Spool for DiskSpool {
     fn remove(&self, upload: u64) {
         if let Some(jobs) = self.jobs.get() {
             let _ = jobs.send(Box::new(move |file| {
-                file.remove(upload).unwrap_or_else(|error| warn(&error));
+                file.remove(upload)
+                    .unwrap_or_else(|error| log_spool_error(&error));
             }));
         }
     }

@@ -154,8 +154,8 @@ impl MemberPoller {
             .iter()
             .find(|it| it.shard == me.shard)
             .ok_or("it no longer has the replica")?;
-        // The other member may not know of this replica's forced recovery. If so, trust its report
-        // of a removal only while this replica is still the sole voter.
+        // The other member may have missed this replica's forced recovery. In that case, trust the
+        // member's report of a removal only while this replica is still the sole voter.
         let is_former =
             other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {
@@ -187,8 +187,8 @@ impl MemberPoller {
             }
             return left_out::mark(&parts.path, &[]).map_err(|e| e.to_string());
         }
-        // A learner that never caught up lacks even old recoveries. For such a learner, a missing
-        // recovery may just mean an ordinary removal by an operator.
+        // A learner that never caught up has not applied even old forced recoveries. So a missing
+        // recovery does not prove that it was left out: an operator may have removed it.
         let has_caught_up = own.applied >= me.joined_at;
         let has_survived =
             has_caught_up && (self.was_in_touch || self.confirmed_by.contains(&response.node_id));

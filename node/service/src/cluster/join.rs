@@ -33,7 +33,7 @@ impl Parts {
             return Ok(self.redirect_to(self.leader()));
         }
         validate_peer(&new)?;
-        match self.admit(new).await {
+        match self.add_node(new).await {
             Ok(result) => result,
             Err(NotChanged::NotLeader { leader }) => Ok(self.redirect_to(leader)),
             Err(e) => Err(NotJoined::Later(e.to_string())),
@@ -46,7 +46,7 @@ impl Parts {
         Joined::Elsewhere(leader.map(|member| member.peer.peer_addr))
     }
 
-    async fn admit(&self, new: Peer) -> Result<Result<Joined, NotJoined>, NotChanged> {
+    async fn add_node(&self, new: Peer) -> Result<Result<Joined, NotJoined>, NotChanged> {
         let membership = self.stable_membership().await?;
         let known = membership
             .members
@@ -110,7 +110,7 @@ impl Parts {
         if let Err(problem) = self.verify_reachable(&new).await {
             return Ok(Err(NotJoined::Later(problem)));
         }
-        let id = self.next_id(&membership).await?;
+        let id = self.allocate_node_id(&membership).await?;
         // Check the format version again, because it may have been raised before the id was
         // allocated. This node has now applied any such raise, even one by a former leader.
         if let Some(version_rejection) = self.version_rejection(&new) {
@@ -231,7 +231,7 @@ impl Parts {
         ))
     }
 
-    async fn next_id(&self, membership: &Membership) -> Result<u64, NotChanged> {
+    async fn allocate_node_id(&self, membership: &Membership) -> Result<u64, NotChanged> {
         if planted(Bug::NodeIdUsedAgain) {
             return Ok(membership.highest_id() + 1);
         }

@@ -115,7 +115,7 @@ impl Task {
                 .record_member_changes(&self.parts.replica.membership())
                 .await
             {
-                self.rounds.promote(&self.parts).await;
+                self.rounds.advance_membership(&self.parts).await;
             }
         } else {
             self.rounds.clear();

@@ -63,7 +63,7 @@ impl Rounds {
 
     /// Takes the next step: completes an interrupted change, removes a surplus member, or promotes
     /// a learner that has caught up.
-    pub(super) async fn promote(&mut self, parts: &Parts) {
+    pub(super) async fn advance_membership(&mut self, parts: &Parts) {
         let membership = parts.replica.membership();
         if membership.is_joint() {
             if planted(Bug::ChangeLeftHalfDone) {

@@ -1,6 +1,6 @@
-//! The members that the catalogue assigns to a data shard. The shard's leader moves the Raft
-//! membership towards them. It reads them from the shard's own copy of the catalogue, because that
-//! copy never goes back to an older revision.
+//! The members that the catalogue assigns to a data shard. The shard's leader changes the Raft
+//! membership to match this assignment. The leader reads the assignment from the shard's own copy
+//! of the catalogue, because that copy never goes back to an older revision.
 
 use std::collections::BTreeSet;
 

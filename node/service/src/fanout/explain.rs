@@ -127,7 +127,7 @@ mod tests {
     use super::Kind::{Empty, InTransit, NoConsumer, Other, Paused};
     use super::*;
 
-    fn merged(answers: [Option<Vec<Kind>>; 2]) -> Vec<(Option<u32>, Option<Kind>)> {
+    fn merge_answers(answers: [Option<Vec<Kind>>; 2]) -> Vec<(Option<u32>, Option<Kind>)> {
         let mut merger = Merger::new(2, |kind: &Kind| *kind);
         for (partition, answer) in (0..).zip(answers) {
             merger.add(partition, answer);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn queue_is_empty_only_if_every_partition_is_and_nothing_is_in_transit() {
-        let beside_empty = |other| merged([Some(vec![Empty]), other]);
+        let beside_empty = |other| merge_answers([Some(vec![Empty]), other]);
         assert_eq!(beside_empty(Some(vec![Empty])), [(None, Some(Empty))]);
         assert_eq!(beside_empty(Some(vec![Other])), [(Some(1), Some(Other))]);
         assert_eq!(beside_empty(None), [(Some(1), None)]);
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn with_a_partition_down_a_pause_concerns_the_queue_but_a_missing_consumer_does_not() {
         assert_eq!(
-            merged([Some(vec![Paused, NoConsumer]), None]),
+            merge_answers([Some(vec![Paused, NoConsumer]), None]),
             [
                 (Some(1), None),
                 (None, Some(Paused)),

@@ -145,7 +145,7 @@ impl Brokers {
     pub async fn view(self: &Arc<Self>, listener: usize, shards: &[ShardId]) -> View {
         let deadline = Instant::now() + ELECTION_WAIT;
         loop {
-            self.refresh().await;
+            self.poll_nodes_if_stale().await;
             let mut view = View::default();
             for (node, peer) in &*self.peers.lock() {
                 view.add(*node, peer, listener);
@@ -162,14 +162,14 @@ impl Brokers {
     pub async fn poll_forever(self: Arc<Self>) {
         let mut interval = FRESH_FOR;
         loop {
-            self.refresh().await;
+            self.poll_nodes_if_stale().await;
             sleep(interval).await;
             // Poll often at first, while the cluster forms.
             interval = (interval * 5 / 4).min(ASK_INTERVAL);
         }
     }
 
-    async fn refresh(self: &Arc<Self>) {
+    async fn poll_nodes_if_stale(self: &Arc<Self>) {
         let mut asked_at = self.asked_at.lock().await;
         if asked_at.is_some_and(|at| at.elapsed() < FRESH_FOR) {
             return;
@@ -188,7 +188,7 @@ impl Brokers {
                     let brokers = Arc::clone(self);
                     let running = running.clone();
                     let poll = async move {
-                        brokers.poll(node.id, &node.peer.peer_addr).await;
+                        brokers.poll_node(node.id, &node.peer.peer_addr).await;
                         drop(running);
                     };
                     let stop = service.0.stopping.clone();
@@ -201,7 +201,7 @@ impl Brokers {
         *asked_at = Some(Instant::now());
     }
 
-    async fn poll(&self, node: u64, peer_addr: &str) {
+    async fn poll_node(&self, node: u64, peer_addr: &str) {
         let directory = &self.service.0.directory;
         let answer = directory.call_gateway(peer_addr, self.call.clone(), HELLO_TIMEOUT);
         let hello = answer.await.ok().and_then(self.read_answer);

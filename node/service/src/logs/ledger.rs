@@ -1,8 +1,8 @@
 //! Stores the state of Kafka's coordinators under reserved keys of a namespace's KV.
 //!
-//! The gateway checks the grants for groups and transactional ids itself. A write names the key
-//! versions that it depends on, so the state machine refuses writes from a replaced coordinator or
-//! an earlier generation.
+//! The gateway itself checks the caller's permissions on groups and transactional ids. A write is a
+//! compare-and-swap on the versions of the keys that it depends on. The state machine thus refuses
+//! writes from a replaced coordinator or an earlier generation.
 
 use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
 use quorate_machine::limits::PAGE_MAX;
@@ -13,7 +13,7 @@ use quorate_storage::state::StateReader;
 
 use crate::error::{CommandError, QueryError, Unavailable};
 use crate::shards::ShardId;
-use crate::{Context, Service, reply};
+use crate::{Context, Service, extract_reply};
 
 /// A page of keys.
 #[derive(Debug, Clone, Default)]
@@ -138,11 +138,13 @@ impl Service {
             )
             .await?
         };
-        Ok(reply::<Transact>(&served.shard, pending.answer().await)?
-            .versions
-            .first()
-            .copied()
-            .unwrap_or(0))
+        Ok(
+            extract_reply::<Transact>(&served.shard, pending.answer().await)?
+                .versions
+                .first()
+                .copied()
+                .unwrap_or(0),
+        )
     }
 
     /// The namespaces in a shard that have keys with a prefix; all namespaces if the prefix is

@@ -21,7 +21,7 @@ use quorate_terms::partitions::bind;
 use super::access::credentials::Credentials;
 use super::access::{Need, Subject};
 use super::error::{AdmitError, CommandError, QueryError, Unavailable};
-use super::{Context, Service, Target, check, reply};
+use super::{Context, Service, Target, extract_reply, validate_and_authorize};
 use crate::budgets::send_budget::Permit;
 use crate::error::describe::Describe as _;
 use crate::shards::Throttle;
@@ -317,7 +317,7 @@ impl Service {
             Err(error @ CommandError::Refused(_)) if batch.sequence.is_some() => (0, Some(error)),
             rule => (rule?, None),
         };
-        let command = check(
+        let command = validate_and_authorize(
             context,
             Append {
                 namespace: context.namespace().into(),
@@ -342,7 +342,10 @@ impl Service {
         let meters = self.meters();
         let since = tokio::time::Instant::now();
         Ok(Box::pin(async move {
-            let done = match (reply::<Append>(&shard, pending.answer().await), violation) {
+            let done = match (
+                extract_reply::<Append>(&shard, pending.answer().await),
+                violation,
+            ) {
                 (Err(CommandError::Unavailable(Unavailable::RuleChanged)), Some(why)) => Err(why),
                 (done, _) => done,
             };
@@ -367,7 +370,7 @@ impl Service {
             let begins = mark.marker() == quorate_machine::command::Marker::Begin;
             let taken = self.submit(context, mark).await?;
             pending.push(async move {
-                match reply::<Mark>(&served.shard, taken.answer().await) {
+                match extract_reply::<Mark>(&served.shard, taken.answer().await) {
                     Err(CommandError::Refused(
                         Refusal::UnknownQueue(_) | Refusal::Invalid { .. },
                     )) if !begins => Ok(()),

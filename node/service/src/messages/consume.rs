@@ -33,7 +33,7 @@ use crate::shards::Shard;
 use crate::shards::delivery::Notification;
 use crate::shards::proposal::Pending;
 use crate::traces::Traced;
-use crate::{Context, Ended, Service, or_default, reply};
+use crate::{Context, Ended, Service, extract_reply, or_default};
 
 pub use crate::shards::proposal::Urgency;
 
@@ -266,9 +266,11 @@ impl<E> Session<E> {
         }
     }
 
-    /// Returns when the client must attach again to learn of a change in partitioning. For a client
-    /// that names no partition, the change is that its queue became partitioned. For other clients,
-    /// it is that the other partitions no longer wait for this one.
+    /// Returns when the client must attach again to learn of a change in partitioning:
+    ///
+    /// * If the client names no partition, when its queue becomes partitioned.
+    /// * Otherwise, when the other partitions stop waiting for this one to finish its older
+    ///   messages.
     async fn await_partitioning(&self) {
         let namespace = self.context.namespace();
         if !namespace.contains('@') {
@@ -595,7 +597,7 @@ impl<E> Session<E> {
                 ..Settle::default()
             };
             let pending = self.service.submit(&self.context, command).await?;
-            refused.extend(reply::<Settle>(&self.shard, pending.answer().await)?.refused);
+            refused.extend(extract_reply::<Settle>(&self.shard, pending.answer().await)?.refused);
         }
         Ok(refused)
     }
@@ -626,7 +628,7 @@ impl<E> Session<E> {
             QueuedRequest::Settle(id, (now_ms, since), pending, traced) => {
                 let mut settled = Settled::default();
                 for part in pending {
-                    settled.append(reply::<Settle>(&self.shard, part.answer().await)?);
+                    settled.append(extract_reply::<Settle>(&self.shard, part.answer().await)?);
                 }
                 self.service
                     .0
@@ -643,11 +645,11 @@ impl<E> Session<E> {
                 )
             }
             QueuedRequest::Credit(credit, pending) => {
-                reply::<Credit>(&self.shard, pending.answer().await)?;
+                extract_reply::<Credit>(&self.shard, pending.answer().await)?;
                 (Event::Credit(credit), false)
             }
             QueuedRequest::Detach(pending) => {
-                reply::<Detach>(&self.shard, pending.answer().await)?;
+                extract_reply::<Detach>(&self.shard, pending.answer().await)?;
                 (Event::Detached, true)
             }
             QueuedRequest::Fails(why) => return Err(StreamEnd::Because(why)),

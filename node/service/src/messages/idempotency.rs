@@ -1,4 +1,5 @@
-//! Transactions without a client session, which an idempotency key makes safe to repeat.
+//! Uses an idempotency key to make a transaction safe to repeat, for clients without a producer
+//! session.
 //!
 //! The leader runs a keyed transaction under a producer session of its own, so the state machine
 //! stores its receipt. The transaction also creates a record in the key-value store that points to

@@ -15,7 +15,7 @@ use super::transactions::Transaction;
 use crate::access::{Need, Subject};
 use crate::error::CommandError;
 use crate::shards::delivery::one_shot;
-use crate::{Context, Service, reply};
+use crate::{Context, Service, extract_reply};
 
 /// The result of settling one lease. `Some` reports an outcome other than the requested one: for
 /// example, a retried or released message may have been parked instead.
@@ -81,7 +81,7 @@ impl Service {
         }
         let mut answers = BTreeMap::new();
         for (consumer, pending) in pending {
-            match reply::<Settle>(shard, pending.answer().await) {
+            match extract_reply::<Settle>(shard, pending.answer().await) {
                 Err(CommandError::Refused(Refusal::UnknownConsumer)) => {}
                 settled => drop(answers.insert(consumer, settled?)),
             }

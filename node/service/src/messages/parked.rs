@@ -10,7 +10,7 @@ use quorate_terms::failure::kind_of;
 use super::search::{Search, last_reason};
 use crate::access::{Need, Subject};
 use crate::error::{CommandError, QueryError};
-use crate::{Context, Service, reply};
+use crate::{Context, Service, extract_reply};
 
 /// The maximum number of groups that one call returns, and the maximum number of commands that one
 /// call proposes.
@@ -159,7 +159,7 @@ impl Service {
             pending.push(self.submit(context, command).await?);
         }
         for one in pending {
-            reply::<Unpark>(self.shard(context)?, one.answer().await)?;
+            extract_reply::<Unpark>(self.shard(context)?, one.answer().await)?;
         }
         Ok((
             ranges.iter().map(|(first, last)| last - first + 1).sum(),

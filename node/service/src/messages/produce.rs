@@ -30,7 +30,7 @@ use crate::partitions::relay::STREAM_WAIT;
 use crate::shards::proposal::{Pending, Urgency};
 use crate::shards::{Shard, Throttle};
 use crate::traces::Traced;
-use crate::{Context, Ended, Service, check};
+use crate::{Context, Ended, Service, validate_and_authorize};
 
 /// The maximum number of in-flight batches per stream.
 const BATCHES_UNANSWERED_MAX: usize = 256;
@@ -165,7 +165,7 @@ impl Service {
         let context = context.clone();
         self.0.streams.spawn(async move {
             let write = answer_in_order(&service, &context, &shard, &sequence, in_order, &answers);
-            let read = session.read(batches, ordered);
+            let read = session.read_batches(batches, ordered);
             let ended = tokio::select! {
                 biased;
                 ended = write => ended,
@@ -185,14 +185,14 @@ impl Service {
 
 impl Session {
     /// Reads batches until the stream ends. Dropping `ordered` then ends the response stream.
-    async fn read<E>(
+    async fn read_batches<E>(
         mut self,
         mut batches: impl Stream<Item = Result<Batch, E>> + Unpin,
         ordered: mpsc::Sender<QueuedBatch<E>>,
     ) {
         while let Some(next) = batches.next().await {
             let item = match next {
-                Ok(batch) => self.admit(batch).await,
+                Ok(batch) => self.submit_batch(batch).await,
                 Err(e) => {
                     let outcome = BatchOutcome::NotTaken(Ended::Requests(e));
                     QueuedBatch {
@@ -212,7 +212,7 @@ impl Session {
     }
 
     /// Checks a batch and submits it, in request order.
-    async fn admit<E>(&mut self, batch: Batch) -> QueuedBatch<E> {
+    async fn submit_batch<E>(&mut self, batch: Batch) -> QueuedBatch<E> {
         let since = Instant::now();
         let first_seq = batch.first_seq;
         let count = u32::try_from(batch.messages.len()).unwrap_or(u32::MAX);
@@ -276,7 +276,7 @@ impl Session {
         }
         let command = match self
             .build_command(batch, rule)
-            .and_then(|op| check(&self.context, op))
+            .and_then(|op| validate_and_authorize(&self.context, op))
         {
             Ok(command) => command,
             Err(e) => return BatchOutcome::Refused(e),

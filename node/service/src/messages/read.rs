@@ -147,7 +147,7 @@ impl Reader {
                 return Ok(());
             }
             if next >= end {
-                self.wait_for(queue, next).await?;
+                self.await_position(queue, next).await?;
             }
             // Do not read the next page until the client has received the previous one.
             if self.parts.reserve().await.is_err() {
@@ -159,7 +159,7 @@ impl Reader {
 
     /// Returns when the queue has a message at `position`, or has been replaced by another queue of
     /// the same name.
-    async fn wait_for(&self, queue: u64, position: u64) -> Result<(), QueryError> {
+    async fn await_position(&self, queue: u64, position: u64) -> Result<(), QueryError> {
         let watch = self
             .shard
             .hub

@@ -24,7 +24,7 @@ use crate::budgets::send_budget::Permit;
 use crate::error::{CommandError, Unavailable};
 use crate::shards::Shard;
 use crate::shards::delivery::{Notification, one_shot};
-use crate::{Context, Service, check, checked_count, memory_cost, or_default};
+use crate::{Context, Service, checked_count, memory_cost, or_default, validate_and_authorize};
 
 /// The maximum number of messages per call, chosen so that they fit in one settle.
 pub const COUNT_MAX: u32 = SETTLE_MESSAGES_MAX as u32;
@@ -134,7 +134,7 @@ impl Service {
             ..Attach::default()
         };
         let shard = self.shard(context)?.clone();
-        let command = check(context, attach.into())?;
+        let command = validate_and_authorize(context, attach.into())?;
         let permit = self
             .0
             .admission
@@ -260,11 +260,11 @@ impl Call {
         }
         let leases = self.held_leases()?;
         let ((mut received, mut bytes), permit) = if self.has_memory {
-            (self.load(&leases)?.0, None)
+            (self.load_response(&leases)?.0, None)
         } else {
             self.service
                 .send_budget()
-                .build_response(self.context.owner(), || self.load(&leases))
+                .build_response(self.context.owner(), || self.load_response(&leases))
                 .await?
         };
         if settings.auto_ack {
@@ -321,7 +321,7 @@ impl Call {
     }
 
     /// Loads the messages and encodes the response. Also returns the encoded length.
-    fn load(&self, leases: &[Lease]) -> Result<((Received, Bytes), usize), CommandError> {
+    fn load_response(&self, leases: &[Lease]) -> Result<((Received, Bytes), usize), CommandError> {
         let now_ms = self.shard.time.now_ms();
         let mut deliveries = Vec::new();
         for lease in leases {

@@ -1,10 +1,10 @@
 //! Tracks a producer stream's in-flight sequence numbers, to reject gaps without writing a log
 //! entry.
 //!
-//! Opening a session starts a new epoch, so no other stream publishes under this stream's epoch.
-//! The session can therefore have stored at most the messages that it had when the stream opened,
-//! plus those that the stream has proposed since. Any leader would reject a batch that starts
-//! beyond that, whatever happens to earlier batches.
+//! Opening a session starts a new epoch, so only this stream can add messages to the session. The
+//! stream therefore knows the highest sequence number that may be stored: it follows from the
+//! number at the opening and the batches proposed since. Any leader would reject a batch that
+//! leaves a gap after that number, whatever happens to the earlier batches.
 
 use std::collections::VecDeque;
 
@@ -114,7 +114,7 @@ mod tests {
 
     const STORED: Result<Reply, Refusal> = Ok(Reply::Done);
 
-    fn full() -> Result<Reply, Refusal> {
+    fn queue_full_answer() -> Result<Reply, Refusal> {
         Err(Refusal::QueueFull {
             what: "messages",
             holds: 1,
@@ -123,26 +123,26 @@ mod tests {
         })
     }
 
-    fn gap(given: u64, last: u64) -> Option<Refusal> {
+    fn gap_refusal(given: u64, last: u64) -> Option<Refusal> {
         Some(Refusal::SequenceGap { given, last })
     }
 
     #[test]
     fn detects_sequence_gaps() {
         let sequence = Sequence::new(10);
-        assert_eq!(sequence.refusal(12), gap(12, 10));
+        assert_eq!(sequence.refusal(12), gap_refusal(12, 10));
         for fine in [0, 1, 10, 11] {
             assert_eq!(sequence.refusal(fine), None, "{fine}");
         }
         sequence.record_proposed(11, 5);
         assert_eq!(
             (sequence.refusal(16), sequence.refusal(17)),
-            (None, gap(17, 15))
+            (None, gap_refusal(17, 15))
         );
         sequence.record_answer(&STORED);
         assert_eq!(
             (sequence.refusal(16), sequence.refusal(17)),
-            (None, gap(17, 15))
+            (None, gap_refusal(17, 15))
         );
     }
 
@@ -152,10 +152,10 @@ mod tests {
         for first in [1, 3, 5] {
             sequence.record_proposed(first, 2);
         }
-        sequence.record_answer(&full());
+        sequence.record_answer(&queue_full_answer());
         assert_eq!(
             (sequence.refusal(7), sequence.refusal(3)),
-            (gap(7, 0), gap(3, 0))
+            (gap_refusal(7, 0), gap_refusal(3, 0))
         );
         assert_eq!(sequence.refusal(1), None);
         // The batch is resent while those proposed after it are still in flight.
@@ -169,7 +169,7 @@ mod tests {
         sequence.record_answer(&STORED);
         assert_eq!(
             (sequence.refusal(5), sequence.refusal(6)),
-            (None, gap(6, 4))
+            (None, gap_refusal(6, 4))
         );
     }
 

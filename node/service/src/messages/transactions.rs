@@ -22,7 +22,7 @@ use crate::error::CommandError;
 use crate::partitions::relay::CALL_WAIT;
 use crate::shards::{Shard, Throttle};
 use crate::traces::Traced;
-use crate::{Context, Service, check};
+use crate::{Context, Service, validate_and_authorize};
 
 /// The memory overhead of each part of an in-flight transaction, in addition to its own bytes. It
 /// covers both the request and the command.
@@ -217,9 +217,9 @@ impl Transaction {
         }
     }
 
-    /// The client ids of the MQTT sessions whose KV keys the transaction deletes. Those sessions
-    /// are ended before the transaction commits, so the transaction must not fail. It is therefore
-    /// refused if it contains anything but deletions.
+    /// The client ids of the MQTT sessions whose KV keys the transaction deletes. Such a
+    /// transaction is refused if it contains anything but deletions. The sessions are ended before
+    /// it commits, so it must have no part that could still fail.
     fn ended_mqtt_sessions(&self) -> Result<BTreeSet<&str>, Refusal> {
         let deletes = self.put.iter().filter(|put| put.delete);
         let ended = (deletes.clone()).filter_map(|put| put.key.strip_prefix(SESSION_PREFIX));
@@ -443,7 +443,7 @@ impl Service {
             .iter()
             .any(|(queue, _)| queue == quorate_terms::routing::EXCHANGES);
         let routes = match context.namespace().contains('@') {
-            true => Box::pin(self.probe(context, &mut transaction)).await?,
+            true => Box::pin(self.probe_transaction(context, &mut transaction)).await?,
             false => Default::default(),
         };
         // Validate the message bodies before taking an admission permit. Holding the permit during
@@ -493,7 +493,7 @@ impl Service {
             validated,
             ..command
         };
-        let command = check(context, command.into())?;
+        let command = validate_and_authorize(context, command.into())?;
         if let Some(Op::Transact(checked)) = command.op() {
             let served = context.served()?;
             served.key_use.record(checked);

@@ -87,9 +87,10 @@ impl Session {
         Ok(())
     }
 
-    /// Publishes the closed session's will if it is due, and ends the session if it has expired. If
-    /// a queue has no space for the will, the session is kept for a later retry, even if it has
-    /// expired. `is_waiting` means that the client is waiting to connect. In that case there is no
+    /// Publishes the closed session's will if it is due, and ends the session if it has expired.
+    ///
+    /// If a queue has no space for the will, even an expired session is kept, so that the will can
+    /// be retried. Set `is_waiting` if the client is waiting to connect again. There is then no
     /// retry, and the will skips the queues that refuse it.
     pub(super) async fn process_will_and_expiry(
         &mut self,

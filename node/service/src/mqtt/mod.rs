@@ -1,10 +1,12 @@
 //! The stored sessions of MQTT clients, on the leader.
 //!
-//! A session is a row under a reserved key, and a queue with one binding per subscription. A
-//! connection holds its session through an open stream, which costs nothing while it is idle. When
-//! that stream is lost for good, the leader publishes the will and later expires the session
-//! ([`ending`]). Every change requires the version of the row, so it happens once even across
-//! leaders. See `docs/adr/034-mqtt.md`.
+//! A session consists of a record under a reserved KV key ([`row`]), and a queue with one binding
+//! per subscription. A connection keeps its session alive through an open stream to the leader,
+//! which costs nothing while it is idle. If that stream is lost and not reopened in time, the
+//! leader publishes the client's will and later expires the session ([`ending`]).
+//!
+//! Every write of the record is a compare-and-swap on its key's version. A will or an expiry
+//! therefore takes effect only once, even if the leader changes. See `docs/adr/034-mqtt.md`.
 
 mod ending;
 mod hold;
@@ -91,9 +93,10 @@ pub struct Opened {
 }
 
 impl Service {
-    /// Opens or takes over the client's session for this connection. Returns `None` if
-    /// `open.resume` is set and the connection has lost the session meanwhile, or if a connection
-    /// that may be newer has opened it.
+    /// Opens or takes over the client's session for this connection. Returns `None` in two cases:
+    ///
+    /// * `open.resume` is set, and the session was taken over or has changed meanwhile.
+    /// * Another connection, which may be newer than this one, has opened the session.
     ///
     /// # Errors
     /// See [`CommandError`]. The request may be repeated.
@@ -130,9 +133,9 @@ impl Service {
                 0 => connected_ms.saturating_sub(DELAY_MS_MAX),
                 given => given,
             };
-            // A client that got no answer may have connected elsewhere and continued its session.
-            // Its delayed `CONNECT` must not discard that session with a clean start. The packets
-            // that followed that `CONNECT` must not be stored again either.
+            // Detect a delayed `CONNECT`. Its client got no answer, and may have continued the
+            // session on another connection. Serving the old `CONNECT` could discard that session
+            // with a clean start, or store the packets that followed it a second time.
             let is_outdated = |row: &Row| {
                 let ended_ms = served.mqtt_sessions.ended_connected_ms(&id);
                 row.connection != connection.number

@@ -42,9 +42,9 @@ pub struct Will {
     pub delay_seconds: u32,
 }
 
-/// The subscriptions whose retained messages are still being copied. They are stored apart from the
-/// session's KV key. A connection's in-flight transaction requires that key to be unchanged, so
-/// storing a cursor there would fail the transaction.
+/// The subscriptions whose retained messages are still being copied. Their cursors have a KV key of
+/// their own. A connection's transactions fail if the session's key changes while they are in
+/// flight, so the cursors cannot be stored in that key.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Copies {
     /// The copy's progress for each topic filter.

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError, Unavailable};
-use super::{Context, Service, Target, check, checked_count, or_default};
+use super::{Context, Service, Target, checked_count, or_default, validate_and_authorize};
 use crate::admin::namespaces::Listed;
 use crate::admin::queues::DeliveryRules;
 use crate::shards::{FIRST, ShardId};
@@ -76,7 +76,7 @@ impl Service {
             filter: filter.as_ref(),
             forward: &forward,
         };
-        let create = self.propose_any(context, check(context, command)?, None);
+        let create = self.propose_any(context, validate_and_authorize(context, command)?, None);
         let done = self
             .with_schema_rule_checks(context, &name, own, create)
             .await;
@@ -226,7 +226,7 @@ impl Service {
             ..command
         };
         let command = self.flag_missing_partitions(context, command).await?;
-        self.propose_any(context, check(context, command)?, None)
+        self.propose_any(context, validate_and_authorize(context, command)?, None)
             .await
             .map(drop)
     }
@@ -255,10 +255,10 @@ impl Service {
         Ok(())
     }
 
-    /// Completes a command that partitions a queue, by setting `lacks_partitions` if the namespace
-    /// has too few partitions. The client reacts to that error by adding partitions, which can
-    /// create permanent shards. So the error is left to the state machine, which reports it only
-    /// after all other checks pass.
+    /// Sets `lacks_partitions` in a command that partitions a queue, if the namespace has too few
+    /// partitions. The state machine then refuses the command, but only after all its other checks
+    /// pass. Refusing here would be too early: the client reacts by adding partitions, which can
+    /// create permanent shards for a command that is invalid anyway.
     async fn flag_missing_partitions(
         &self,
         context: &Context,
@@ -277,10 +277,12 @@ impl Service {
         .into())
     }
 
-    /// The partition count to tell a new producer. It is 0 if the queue is not partitioned, if the
-    /// caller may not see it, or while a change to the queue has not reached every partition. In
-    /// the last case, the producer must not publish directly to a partition, because only relayed
-    /// messages wait for the change to arrive.
+    /// The partition count to tell a new producer. It is 0 in these cases:
+    ///
+    /// * The queue is not partitioned.
+    /// * The caller may not see the queue.
+    /// * A change to the queue has not reached every partition. The producer must not publish
+    ///   directly to a partition then, because only relayed messages wait for the change to arrive.
     pub fn partitions_hint(&self, context: &Context, queue: &str) -> u32 {
         let lookup = |shard: &crate::shards::Shard| {
             let state = shard.state().read();

@@ -184,8 +184,9 @@ async fn publish_due_in(
                         row,
                     };
                     round.due += 1;
-                    round.failed +=
-                        usize::from(!publish(service, served, due, &mut round.failures).await);
+                    round.failed += usize::from(
+                        !publish_occurrence(service, served, due, &mut round.failures).await,
+                    );
                 }
                 at => round.next_ms = Some(round.next_ms.map_or(at, |next| next.min(at))),
             }
@@ -199,7 +200,7 @@ async fn publish_due_in(
 
 /// Publishes the message of a schedule and writes its next due time. Returns false if the schedule
 /// must be retried.
-async fn publish(
+async fn publish_occurrence(
     service: &Service,
     served: &Arc<Served>,
     due: Due,

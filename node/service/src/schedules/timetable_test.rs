@@ -3,7 +3,7 @@ use jiff::civil::date;
 use super::*;
 
 /// The next `count` occurrences after `from`, in Berlin's time zone.
-fn next(cron: &str, from: jiff::civil::DateTime, count: usize) -> Vec<String> {
+fn next_occurrences(cron: &str, from: jiff::civil::DateTime, count: usize) -> Vec<String> {
     let timetable = Timetable::parse(cron, "Europe/Berlin").expect("lawful");
     let mut at = u64::try_from(
         from.in_tz("Europe/Berlin")
@@ -30,7 +30,7 @@ fn daily_schedule_follows_daylight_saving_time() {
         "2026-03-29T02:30:00Z",
         "2026-03-30T02:30:00Z",
     ];
-    assert_eq!(next("30 4 * * *", before, 3), wanted);
+    assert_eq!(next_occurrences("30 4 * * *", before, 3), wanted);
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn time_skipped_by_dst_fires_right_after_the_gap() {
     // On 2026-03-29 no clock of Berlin shows 02:30: after 01:59 it is 03:00.
     let before = date(2026, 3, 28).at(12, 0, 0, 0);
     assert_eq!(
-        next("30 2 * * *", before, 2),
+        next_occurrences("30 2 * * *", before, 2),
         ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]
     );
 }
@@ -48,7 +48,7 @@ fn time_repeated_by_dst_fires_once() {
     // On 2026-10-25 it is 02:30 in Berlin at 00:30 and at 01:30 UTC.
     let before = date(2026, 10, 24).at(12, 0, 0, 0);
     assert_eq!(
-        next("30 2 * * *", before, 2),
+        next_occurrences("30 2 * * *", before, 2),
         ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]
     );
 }
@@ -57,11 +57,11 @@ fn time_repeated_by_dst_fires_once() {
 fn cron_lists_and_ranges_handle_dst_like_single_times() {
     for cron in ["30 2,14 * * *", "30 2-3 * * *"] {
         assert_eq!(
-            next(cron, date(2026, 3, 28).at(23, 0, 0, 0), 1),
+            next_occurrences(cron, date(2026, 3, 28).at(23, 0, 0, 0), 1),
             ["2026-03-29T01:00:00Z"],
             "{cron}"
         );
-        let autumn = next(cron, date(2026, 10, 24).at(23, 0, 0, 0), 2);
+        let autumn = next_occurrences(cron, date(2026, 10, 24).at(23, 0, 0, 0), 2);
         assert!(
             autumn[0] == "2026-10-25T00:30:00Z" && autumn[1] != "2026-10-25T01:30:00Z",
             "{autumn:?}"
@@ -77,14 +77,14 @@ fn hourly_schedule_continues_through_both_dst_changes() {
         "2026-03-29T01:30:00Z",
         "2026-03-29T02:30:00Z",
     ];
-    assert_eq!(next("30 * * * *", spring, 3), wanted);
+    assert_eq!(next_occurrences("30 * * * *", spring, 3), wanted);
     let autumn = date(2026, 10, 25).at(1, 45, 0, 0);
     let wanted = [
         "2026-10-25T00:30:00Z",
         "2026-10-25T01:30:00Z",
         "2026-10-25T02:30:00Z",
     ];
-    assert_eq!(next("30 * * * *", autumn, 3), wanted);
+    assert_eq!(next_occurrences("30 * * * *", autumn, 3), wanted);
 }
 
 #[test]

@@ -142,7 +142,7 @@ impl Registry<'_> {
             version: number,
         };
         let mut keys = schema.link_keys(id, &link);
-        let (uses, _) = self.page::<LinkRow>(&rows::uses_prefix(id), "")?;
+        let (uses, _) = self.read_rows_page::<LinkRow>(&rows::uses_prefix(id), "")?;
         if uses == [link] {
             keys.push(rows::schema_key(id));
             keys.extend((0..schema.parts).map(|part| rows::text_key(id, part)));

@@ -23,7 +23,7 @@ impl Service {
     /// See [`SchemaError`], as for the following methods.
     pub async fn schema_subjects(&self, context: &Context, cursor: &str) -> Result<SubjectPage> {
         let registry = Registry::open(self, context).await?;
-        let (rows, next) = registry.page::<SubjectRow>(rows::SUBJECTS_PREFIX, cursor)?;
+        let (rows, next) = registry.read_rows_page::<SubjectRow>(rows::SUBJECTS_PREFIX, cursor)?;
         Ok(SubjectPage {
             subjects: rows.iter().map(SubjectRow::to_subject).collect(),
             next,

@@ -127,7 +127,7 @@ impl<'a> Registry<'a> {
     }
 
     /// One page of the rows with a prefix, and the key to continue after if there are more.
-    pub(super) fn page<T: Message + Default>(
+    pub(super) fn read_rows_page<T: Message + Default>(
         &self,
         prefix: &str,
         after: &str,
@@ -145,7 +145,7 @@ impl<'a> Registry<'a> {
         let mut next = Some(String::new());
         while let Some(after) = next {
             let links: Vec<LinkRow>;
-            (links, next) = self.page(prefix, &after)?;
+            (links, next) = self.read_rows_page(prefix, &after)?;
             for link in links {
                 let versions = self.subject(&link.subject)?.versions;
                 let version = versions.iter().find(|it| it.number == link.version);

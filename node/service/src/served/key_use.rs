@@ -1,9 +1,9 @@
 //! Refuses to raise a queue's partition count while that would break running workers.
 //!
-//! A transaction that settles a partitioned lease can use only that partition's keys and messages.
-//! A worker that uses other keys or messages would fail each time after performing its side
-//! effects, until its messages are parked. So the leader of partition 0 remembers which queues were
-//! settled in transactions that also use keys or cancels.
+//! A transaction that settles a lease in one partition can use only that partition's KV keys and
+//! messages. If a worker uses others, each of its transactions would fail after the worker has
+//! performed its side effects, until the message is parked. To detect such workers, the leader of
+//! partition 0 remembers each queue whose leases were settled together with KV keys or cancels.
 
 use std::time::Duration;
 

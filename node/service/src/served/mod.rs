@@ -37,8 +37,8 @@ pub(crate) struct Served {
     pub(crate) schedules: SchedulerState,
     pub(crate) rates: Mutex<rate_history::History>,
     pub(crate) lanes: lanes::Lanes,
-    /// Makes postponed transactions retry one at a time per namespace. That way, each is proposed
-    /// only about twice.
+    /// Makes a namespace's postponed transactions retry one at a time. They then do not compete for
+    /// the same Raft entry's routing budget, so each is proposed only about twice.
     pub(crate) turns: turns::Turns,
     pub(crate) schema_turns: turns::Turns,
     pub(crate) validators: validators::Validators,

@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 /// A namespace and a client id.
 pub(crate) type SessionId = (String, String);
 
-/// How long an ended session is remembered. The gateway's own timeouts cover a `CONNECT` that was
-/// delayed for longer.
+/// How long an ended session is remembered, so that a delayed `CONNECT` for it is refused. After a
+/// longer delay, the gateway's own timeouts apply.
 const ENDED_MS: u64 = 30_000;
 const ENDED_MAX: usize = 1 << 15;
 

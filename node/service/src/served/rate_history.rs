@@ -192,7 +192,7 @@ impl Step {
 
     /// Sums this interval over the wanted subscriptions. A queue's publishes count once, however
     /// many subscriptions it has.
-    pub(crate) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
+    pub(crate) fn sum_into_point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
         let mut sum = Point {
             time_ms: self.time_ms,
             is_partial: self.is_partial,
@@ -303,7 +303,7 @@ mod tests {
             failed: 1.0,
         };
         assert_eq!(
-            steps[0].point(|_| true),
+            steps[0].sum_into_point(|_| true),
             Point {
                 time_ms: 3000,
                 rates,
@@ -314,7 +314,7 @@ mod tests {
         );
         assert_eq!(
             steps[0]
-                .point(|name| name.subscription == "b")
+                .sum_into_point(|name| name.subscription == "b")
                 .rates
                 .published,
             10.0
@@ -341,12 +341,16 @@ mod tests {
             (20, 360)
         );
         let last = history.steps(Span::Hours).pop().unwrap();
-        let published = |queue: &str| last.point(|name| name.queue == queue).rates.published;
+        let published = |queue: &str| {
+            last.sum_into_point(|name| name.queue == queue)
+                .rates
+                .published
+        };
         assert_eq!(
             (published("q209"), published("q010"), published("q009")),
             (209.0, 10.0, 0.0)
         );
-        assert!(last.point(|_| true).is_partial);
+        assert!(last.sum_into_point(|_| true).is_partial);
         assert_eq!(
             history.latest().rates(("n", "q009", "s")).published.round(),
             9.0

@@ -267,7 +267,7 @@ impl Shard {
         &self,
         query: impl FnOnce(&StateReader<'_>) -> T,
     ) -> Result<(T, u64), ShardError> {
-        self.barrier().await?;
+        self.await_read_barrier().await?;
         let state = self.state().read(); // held, so that the index matches the state
         let applied_index = self.state().applied().last.map_or(0, |id| id.index);
         Ok((query(&state), applied_index))
@@ -275,7 +275,7 @@ impl Shard {
 
     /// Waits until the local state is current enough for a linearizable read. The future is boxed,
     /// so that it is compiled once for all reads.
-    fn barrier(&self) -> BoxFuture<'_, Result<(), ShardError>> {
+    fn await_read_barrier(&self) -> BoxFuture<'_, Result<(), ShardError>> {
         Box::pin(async move {
             self.await_leader().await?;
             let barriers = if planted(Bug::BarrierSkipped) { 0 } else { 1 };

@@ -74,7 +74,12 @@ impl Service {
         if let Some(split) = directory.catalogue().layout.open_split().filter(is_repeat) {
             return Ok(split.target);
         }
-        let find = |state: &StateReader<'_>| names.iter().map(|it| placement(state, it)).collect();
+        let find = |state: &StateReader<'_>| {
+            names
+                .iter()
+                .map(|it| read_placement_and_size(state, it))
+                .collect()
+        };
         let (found, _): (Vec<(Placement, u64)>, _) =
             self.query(context, [Need::Admin], find).await?;
         let sources = BTreeSet::from_iter(found.iter().map(|(it, _)| shard_of(it)));
@@ -133,7 +138,10 @@ impl Service {
 
 /// Returns a namespace's placement and size. For a namespace in shard 0, the placement lists no
 /// shards. For any other namespace, the size is unknown and given as 0.
-fn placement(state: &StateReader<'_>, name: &str) -> Result<(Placement, u64), ReadError> {
+fn read_placement_and_size(
+    state: &StateReader<'_>,
+    name: &str,
+) -> Result<(Placement, u64), ReadError> {
     if let Some(placement) = read::placement(state, name)? {
         return Ok((placement, 0));
     }

@@ -84,7 +84,7 @@ impl Directory {
                 "the newest catalogue could not be fetched".into(),
             ));
         }
-        let catalogue = self.refresh();
+        let catalogue = self.adopt_newest_local_catalogue();
         let progress = first
             .read(|state| read::catalogue_progress(state))
             .await?

@@ -222,7 +222,7 @@ impl Directory {
 
     /// The catalogue's revision and its encoding.
     pub fn encoded(&self) -> (u64, Bytes) {
-        let catalogue = self.refresh();
+        let catalogue = self.adopt_newest_local_catalogue();
         let mut encoded = self.0.encoded.lock();
         if encoded.0 < catalogue.revision {
             *encoded = (catalogue.revision, catalogue.encode_to_vec().into());
@@ -324,7 +324,7 @@ impl Directory {
     }
 
     /// Adopts the newest catalogue among the local replicas.
-    fn refresh(&self) -> Arc<Catalogue> {
+    fn adopt_newest_local_catalogue(&self) -> Arc<Catalogue> {
         self.replicas()
             .iter()
             .for_each(|shard| drop(self.catalogue_with(shard)));

@@ -69,7 +69,7 @@ impl Directory {
     }
 
     fn find_or_add_shard(&self, layout: &mut Layout) -> Result<ShardId, CatalogueError> {
-        let catalogue = self.refresh();
+        let catalogue = self.adopt_newest_local_catalogue();
         let view = View::from_reports(self, layout, None);
         let namespaces = |id: ShardId| {
             catalogue

@@ -53,7 +53,7 @@ impl Directory {
         let mut hint = None;
         let mut turn = 0;
         loop {
-            let revision = self.refresh().revision;
+            let revision = self.adopt_newest_local_catalogue().revision;
             report_changed.mark_unchanged();
             if revision == 0 && !self.is_data_node() {
                 let _ = timeout(PAUSE, report_changed.changed()).await;
@@ -180,8 +180,8 @@ impl Directory {
             ..Default::default()
         };
         if self.is_data_node() {
-            // Even a data node redirects the sender to shard 0. The sender may know no member of
-            // shard 0, if all its seed addresses now belong to data nodes.
+            // A data node does not collect reports, but it still tells the sender where shard 0 is.
+            // The sender may have no other way to find out, if all its seeds are now data nodes.
             let host = self.find_host(FIRST).await;
             return ReportResponse {
                 leader_addr: host.map(|it| it.peer_addr).unwrap_or_default(),
@@ -290,7 +290,7 @@ impl Directory {
     /// Fetches the catalogue from `addr`, unless this node already has `revision`. Returns whether
     /// it has that revision now.
     pub(in crate::cluster) async fn update_catalogue(&self, addr: &str, revision: u64) -> bool {
-        if self.refresh().revision >= revision {
+        if self.adopt_newest_local_catalogue().revision >= revision {
             return true;
         }
         match self.fetch_catalogue(addr).await {

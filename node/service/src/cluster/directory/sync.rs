@@ -1,6 +1,7 @@
-//! A data shard's leader copies its node's catalogue into the shard's log. It serves no request
-//! that needs a newer catalogue than that copy. The copy is needed because applying a command
-//! checks the caller against the users in the shard's own state.
+//! Copies the node's catalogue into the log of each data shard that the node leads.
+//!
+//! A data shard needs its own copy, because applying a command checks the caller against the users
+//! in the shard's state. The leader serves no request that needs a newer catalogue than that copy.
 
 use std::time::Duration;
 
@@ -56,7 +57,7 @@ impl Directory {
                     );
                 }
             } else if leads && is_listed(&catalogue, &shard) {
-                let synced = self.sync(&shard, &catalogue).await;
+                let synced = self.sync_catalogue_and_version(&shard, &catalogue).await;
                 is_busy = synced
                     .inspect_err(|e| tracing::debug!("failed to copy the catalogue: {e:?}"))
                     .is_err();
@@ -135,7 +136,11 @@ impl Directory {
     }
 
     /// Copies a newer catalogue into the shard, and raises the shard's format version to match.
-    async fn sync(&self, shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {
+    async fn sync_catalogue_and_version(
+        &self,
+        shard: &Shard,
+        catalogue: &Catalogue,
+    ) -> Result<(), CatalogueError> {
         let seen = read::catalogue_progress(&shard.state().read())?;
         let is_older = seen.begun > catalogue.revision && !planted(Bug::OlderCatalogueApplied);
         if seen.complete != catalogue.revision && !is_older {

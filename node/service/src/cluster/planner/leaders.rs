@@ -1,5 +1,5 @@
-//! Evens out leader counts. A leadership can only go to a node with a replica, so an overloaded
-//! node may have to hand a shard to a second node, which hands a different shard to a third.
+//! Evens out the number of shards that each node leads. Only a node with a replica can take over a
+//! shard, so this may need a chain of transfers: A hands one shard to B, and B hands another to C.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -62,7 +62,10 @@ impl View {
             all.append(&mut chain);
         }
         if all.is_empty() {
-            all.extend(self.load_move(layout).filter(|step| step.is_leadership));
+            all.extend(
+                self.next_move_for_load(layout)
+                    .filter(|step| step.is_leadership),
+            );
         }
         all
     }

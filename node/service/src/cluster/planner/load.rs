@@ -1,10 +1,14 @@
 //! Balances the measured traffic and data. ADR 31 has the design.
 //!
-//! A node's *excess* is how far its load exceeds the mean plus a margin. A move that relieves load
-//! lowers the sum of the squared excesses. A move that evens out replica or leader counts never
-//! raises that sum, so the two kinds cannot undo each other. The second kind is also checked
-//! against the traffic of the last overload, so that a quiet period does not undo the relief. Disk
-//! use takes precedence over traffic.
+//! A node's *excess* is how far its load exceeds the mean plus a margin. The *imbalance* is the sum
+//! of the nodes' squared excesses. Disk use takes precedence over traffic.
+//!
+//! The planner makes two kinds of moves, which must not undo each other:
+//!
+//! * A move that relieves an overloaded node must lower the imbalance.
+//! * A move that evens out replica or leader counts must not raise the imbalance. This is also
+//!   checked with the traffic of the last overload, so that a quiet period does not undo the
+//!   relief.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +36,8 @@ const DISK_MIN: f64 = 0.5;
 const GAIN: f64 = 0.9;
 /// A move is worthwhile only if it removes at least this fraction of the source node's load.
 const SHARE_MIN: f64 = 0.02;
-/// A move's cost (its effect on load balance) below this value counts as 0. Such a cost is a
-/// rounding error, as when two nodes only swap their loads.
+/// A change in the imbalance that is smaller than this counts as 0. Such a change is a rounding
+/// error, as when two nodes only swap their loads.
 const COST_MIN: f64 = 1e-9;
 
 /// The use of one resource (disk or traffic) on each node that is up and not leaving.
@@ -80,7 +84,7 @@ impl Resource {
 
     /// By how much these load transfers change the sum of the nodes' squared excess loads. Negative
     /// means better balance.
-    fn cost(&self, shifts: &[Shift<'_>]) -> f64 {
+    fn imbalance_change(&self, shifts: &[Shift<'_>]) -> f64 {
         let mut changes = BTreeMap::<&str, f64>::new();
         for (from, to, amount) in shifts {
             *changes.entry(from).or_default() -= amount;
@@ -105,7 +109,7 @@ impl Resource {
         };
         *amount >= SHARE_MIN * self.used(from)
             && shifts.iter().all(stays_below)
-            && self.cost(shifts) < 0.0
+            && self.imbalance_change(shifts) < 0.0
     }
 
     fn apply(&mut self, shifts: &[Shift<'_>]) {
@@ -197,9 +201,12 @@ impl<'a> Loads<'a> {
     /// as before.
     pub(super) fn keeps_balance(&self, entry: &ShardEntry, step: &Move) -> bool {
         let [disk, traffic, recalled] = self.load_shifts(entry, step);
-        let traffic_cost = self.traffic.cost(&traffic);
-        let recalled_cost = self.recalled.cost(&recalled);
-        let cost = (self.disk.cost(&disk), traffic_cost.max(recalled_cost));
+        let traffic_cost = self.traffic.imbalance_change(&traffic);
+        let recalled_cost = self.recalled.imbalance_change(&recalled);
+        let cost = (
+            self.disk.imbalance_change(&disk),
+            traffic_cost.max(recalled_cost),
+        );
         cost <= (0.0, 0.0) || planted(Bug::CountsIgnoreLoad)
     }
 
@@ -215,11 +222,11 @@ impl<'a> Loads<'a> {
     fn best_move(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
         let rate = |step: Move| {
             let [disk, traffic, _] = self.load_shifts(layout.shard(step.shard)?, &step);
-            let disk_cost = self.disk.cost(&disk);
+            let disk_cost = self.disk.imbalance_change(&disk);
             let cost = match is_for_disk {
                 true => self.disk.is_worth_moving(&disk).then_some(disk_cost),
                 false => (disk_cost <= 0.0 && self.traffic.is_worth_moving(&traffic))
-                    .then(|| self.traffic.cost(&traffic)),
+                    .then(|| self.traffic.imbalance_change(&traffic)),
             };
             Some((cost?, step))
         };
@@ -278,7 +285,7 @@ impl View {
 
     /// Chooses the next move off a node in [`View::overloaded`]. Only one such move runs at a time.
     /// A leadership transfer is preferred to a replica move, because it copies no data.
-    pub(super) fn load_move(&self, layout: &Layout) -> Option<Move> {
+    pub(super) fn next_move_for_load(&self, layout: &Layout) -> Option<Move> {
         let is_waiting = layout.is_paused
             || layout.open_split().is_some()
             || layout.shards.iter().any(ShardEntry::is_moving);
@@ -309,7 +316,7 @@ mod tests {
 
     /// Builds a cluster in which one leader and one follower have this traffic, and the other nodes
     /// are idle.
-    fn traffic(leader: f64, follower: f64) -> Resource {
+    fn cluster_with_traffic(leader: f64, follower: f64) -> Resource {
         let busy = [("leader", leader), ("follower", follower)];
         let idle = ["target", "w", "x", "y", "z"].map(|name| (name, 0.0));
         let nodes = busy.into_iter().chain(idle);
@@ -330,18 +337,22 @@ mod tests {
         for limit in (1..100).map(f64::from) {
             let resource = Resource {
                 limit,
-                ..traffic(300.0, 100.0)
+                ..cluster_with_traffic(300.0, 100.0)
             };
-            assert_eq!(resource.cost(&leader_moves(100.0)), 0.0, "limit {limit}");
+            assert_eq!(
+                resource.imbalance_change(&leader_moves(100.0)),
+                0.0,
+                "limit {limit}"
+            );
         }
     }
 
     #[test]
     fn replica_stays_if_the_next_leader_would_be_almost_as_busy() {
         let shifts = leader_moves(100.0);
-        assert!(traffic(310.0, 100.0).cost(&shifts) < 0.0);
-        assert!(!traffic(310.0, 100.0).is_worth_moving(&shifts));
-        assert!(traffic(400.0, 100.0).is_worth_moving(&shifts));
+        assert!(cluster_with_traffic(310.0, 100.0).imbalance_change(&shifts) < 0.0);
+        assert!(!cluster_with_traffic(310.0, 100.0).is_worth_moving(&shifts));
+        assert!(cluster_with_traffic(400.0, 100.0).is_worth_moving(&shifts));
     }
 
     #[test]

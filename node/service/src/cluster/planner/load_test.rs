@@ -11,7 +11,7 @@ const MIB: u64 = 1 << 20;
 impl Cluster {
     /// Sets the traffic of shards 1, 2 and so on, in MiB/s. Overloaded nodes are relieved without
     /// the usual delay.
-    fn load(&mut self, traffic: &[u64]) {
+    fn set_traffic(&mut self, traffic: &[u64]) {
         for (shard, mib) in self.view.shards.values_mut().zip(traffic) {
             shard.traffic = mib * MIB;
         }
@@ -19,7 +19,7 @@ impl Cluster {
     }
 
     /// The traffic of the busiest node, in MiB/s.
-    fn peak(&self) -> u64 {
+    fn peak_traffic(&self) -> u64 {
         let loads = self.view.node_loads(&self.layout);
         loads.iter().map(|it| it.traffic / MIB).max().unwrap()
     }
@@ -56,10 +56,10 @@ impl Cluster {
 fn leader_of_a_hot_shard_is_freed_of_its_other_work_and_the_layout_then_stays() {
     let mut cluster = Cluster::new(6, 0, 3, 12);
     cluster.settle();
-    cluster.load(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
-    assert_eq!(cluster.peak(), 37);
+    cluster.set_traffic(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
+    assert_eq!(cluster.peak_traffic(), 37);
     cluster.settle();
-    assert_eq!(cluster.peak(), 30);
+    assert_eq!(cluster.peak_traffic(), 30);
     assert!(cluster.plans_no_moves());
 }
 
@@ -69,7 +69,7 @@ fn shard_that_overloads_any_leader_stays_where_it_is() {
     for percent in 90..110 {
         let mut cluster = Cluster::new(3, 0, 3, 3);
         cluster.add_nodes(5, 0);
-        cluster.load(&[1, 0, 3]);
+        cluster.set_traffic(&[1, 0, 3]);
         for shard in cluster.view.shards.values_mut() {
             shard.traffic = shard.traffic * percent / 100;
         }
@@ -82,7 +82,7 @@ fn shard_that_overloads_any_leader_stays_where_it_is() {
 fn pause_in_the_traffic_does_not_undo_the_relief() {
     let mut cluster = Cluster::new(6, 0, 3, 12);
     cluster.settle();
-    cluster.load(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
+    cluster.set_traffic(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
     cluster.settle();
     for shard in cluster.view.shards.values_mut() {
         shard.overload_traffic = std::mem::take(&mut shard.traffic);
@@ -96,7 +96,7 @@ fn pause_in_the_traffic_does_not_undo_the_relief() {
 fn nothing_moves_for_little_traffic_or_before_a_node_is_due() {
     let mut cluster = Cluster::new(6, 0, 3, 12);
     cluster.settle();
-    cluster.load(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
+    cluster.set_traffic(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
     let due = std::mem::take(&mut cluster.view.overloaded);
     assert!(cluster.plans_no_moves());
     cluster.view.overloaded = due;
@@ -116,7 +116,7 @@ fn full_node_gives_up_replicas_and_does_not_get_them_back() {
         ..cluster.view.node("n04")
     };
     cluster.set("n04", small);
-    cluster.load(&[]);
+    cluster.set_traffic(&[]);
     let moves = cluster.settle();
     let off = moves.iter().filter(|step| step.from == "n04").count();
     assert_eq!(off, 2, "6 of 8 MiB become 4: {moves:?}");
@@ -131,7 +131,7 @@ fn pins_hold_against_balancing_but_not_against_repair() {
         entry.pinned_leader = "n02".into();
     }
     cluster.add_nodes(3, 0);
-    cluster.load(&[5; 4]);
+    cluster.set_traffic(&[5; 4]);
     assert_eq!(cluster.settle(), []);
     assert!(cluster.view.shards.values().all(|it| it.leader == "n02"));
     cluster.layout.nodes[2].is_leaving = true;
@@ -192,7 +192,7 @@ proptest! {
     ) {
         let mut cluster = Cluster::new(3, zones, 3, shards.len() as u32);
         cluster.add_nodes(nodes - 3, zones);
-        cluster.load(&[]);
+        cluster.set_traffic(&[]);
         let mut changes = 0;
         for percents in noise {
             let views = cluster.view.shards.values_mut();

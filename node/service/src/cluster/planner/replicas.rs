@@ -66,7 +66,8 @@ impl View {
             .collect();
         led.iter_mut().for_each(|entry| round.cancel_shrink(entry));
         led.iter_mut().for_each(|entry| round.repair(entry, &nodes));
-        led.iter_mut().for_each(|entry| round.grow(entry));
+        led.iter_mut()
+            .for_each(|entry| round.add_missing_replica(entry));
         led.iter_mut()
             .for_each(|entry| round.ensure_kafka_replica(entry));
         if !is_paused {
@@ -74,7 +75,9 @@ impl View {
             while round.balance_replicas(&mut led) {}
         }
         if round.started.is_empty()
-            && let Some(step) = self.load_move(layout).filter(|step| !step.is_leadership)
+            && let Some(step) = self
+                .next_move_for_load(layout)
+                .filter(|step| !step.is_leadership)
             && let Some(entry) = layout.shard_mut(step.shard)
         {
             round.start_move(entry, &step.from, &step.to);
@@ -83,9 +86,10 @@ impl View {
     }
 
     /// Like [`Self::place`], for the new shard of a split. That shard needs all its replicas, each
-    /// with `bytes` of disk space. Nodes without a Kafka listener stay candidates, although the
-    /// split is refused if one is chosen. Excluding them could put the new shard on the busy nodes,
-    /// which is worse than a refusal.
+    /// with `bytes` of disk space.
+    ///
+    /// This may choose a node without a Kafka listener, and the split is then refused. Skipping
+    /// such nodes could put the new shard on the busy nodes, which is worse than a refusal.
     pub fn place_split(&self, layout: &Layout, bytes: u64) -> Option<Vec<String>> {
         let mut view = self.with_kafka_everywhere();
         for node in view.nodes.values_mut() {
@@ -234,7 +238,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn grow(&mut self, entry: &mut ShardEntry) {
+    fn add_missing_replica(&mut self, entry: &mut ShardEntry) {
         if entry.nodes.len() < self.view.replicas
             && !entry.is_moving()
             && let Some(to) = self.best_target(entry, "")

@@ -52,7 +52,7 @@ mod tests {
 
     /// Advances a split once. Returns its new state, and whether its new shard is active (`None` if
     /// that shard was removed).
-    fn after(state: SplitState, target: u32, imports: u64) -> (SplitState, Option<bool>) {
+    fn advance_once(state: SplitState, target: u32, imports: u64) -> (SplitState, Option<bool>) {
         let mut layout = Layout {
             shards: vec![ShardEntry {
                 id: 2,
@@ -82,15 +82,15 @@ mod tests {
     #[test]
     fn release_wins_against_a_cancellation() {
         let done = (SplitState::Done, Some(true));
-        assert_eq!(after(SplitState::Cancelling, 2, 5), done);
+        assert_eq!(advance_once(SplitState::Cancelling, 2, 5), done);
     }
 
     #[test]
     fn target_is_deleted_only_after_the_source_has_aborted() {
         use SplitState::{Cancelling, Copying, Failed, Forming};
-        assert_eq!(after(Forming, 1, 5), (Cancelling, Some(false)));
-        assert_eq!(after(Copying, 1, 0), (Copying, Some(false)));
-        assert_eq!(after(Cancelling, 1, 0), (Cancelling, Some(false)));
-        assert_eq!(after(Cancelling, 2, 0), (Failed, None));
+        assert_eq!(advance_once(Forming, 1, 5), (Cancelling, Some(false)));
+        assert_eq!(advance_once(Copying, 1, 0), (Copying, Some(false)));
+        assert_eq!(advance_once(Cancelling, 1, 0), (Cancelling, Some(false)));
+        assert_eq!(advance_once(Cancelling, 2, 0), (Failed, None));
     }
 }

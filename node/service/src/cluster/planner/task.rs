@@ -1,6 +1,7 @@
-//! Runs the planner on the leader of shard 0, and records in the layout what the nodes report: new
-//! shards whose Raft groups were bootstrapped or have formed, and finished moves. All progress is
-//! in the layout, so a new leader simply goes on.
+//! Runs the planner on the leader of shard 0, and records the progress that the nodes report.
+//!
+//! A report may show that a new shard's Raft group was bootstrapped, that the group has formed, or
+//! that a move has finished. All progress is stored in the layout, so a new leader can continue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -124,12 +125,12 @@ impl Planner {
         // read barrier in `edit_layout`.
         let catalogue = directory.catalogue_with(&first);
         let mut layout = directory.with_current_nodes(&first, catalogue.layout.clone());
-        self.advance(&mut layout);
+        self.advance_layout(&mut layout);
         if layout != catalogue.layout {
             for Move {
                 shard, from, to, ..
             } in directory
-                .edit_layout(|layout| Ok(self.advance(layout)))
+                .edit_layout(|layout| Ok(self.advance_layout(layout)))
                 .await?
             {
                 tracing::info!(shard, from, to, "moving a replica");
@@ -145,7 +146,7 @@ impl Planner {
             }
             self.changed_at = Instant::now();
         } else if self.has_warmed_up() && self.changed_at.elapsed() >= SETTLE_DELAY {
-            let steps = self.view(&layout).hand_overs(&layout);
+            let steps = self.build_view(&layout).hand_overs(&layout);
             join_all(
                 steps
                     .iter()
@@ -182,7 +183,7 @@ impl Planner {
 
     /// Builds the planner's view, including the nodes that have been overloaded for long enough. No
     /// node counts as overloaded until the reports reflect the last layout change.
-    fn view(&mut self, layout: &Layout) -> View {
+    fn build_view(&mut self, layout: &Layout) -> View {
         if layout.open_split().is_some() {
             // A split changes the source shard's traffic for good, so forget the last overload.
             self.directory.remember_overload(BTreeMap::new());
@@ -215,7 +216,7 @@ impl Planner {
 
     /// Records the shards' reported progress in `layout`, then starts the next moves and returns
     /// them.
-    fn advance(&mut self, layout: &mut Layout) -> Vec<Move> {
+    fn advance_layout(&mut self, layout: &mut Layout) -> Vec<Move> {
         let reports = self.directory.reports().borrow().clone();
         let revision = layout.revision;
         let importer = layout.open_split().map(|split| split.target);
@@ -274,7 +275,7 @@ impl Planner {
         if !self.has_warmed_up() {
             return Vec::new();
         }
-        let view = self.view(layout);
+        let view = self.build_view(layout);
         let mut moves = view.start_moves(layout);
         moves.extend(self.advance_roles(view, layout));
         moves

@@ -1,8 +1,8 @@
-//! Keeps the number of voters in shard 0, by having data nodes and members change their roles.
+//! Keeps shard 0 at its target number of voters, by promoting data nodes and demoting members.
 //!
-//! A member that is marked for demotion stays marked, because the membership task may already be
-//! removing it. The exception is a live member without a successor. The membership task never
-//! removes such a member.
+//! A demotion is normally never withdrawn, because the membership task may already be removing the
+//! member. It is withdrawn only if the member is up and no node can replace it. That is safe,
+//! because the membership task never removes such a member.
 
 use quorate_machine::command::{Layout, NodeEntry};
 

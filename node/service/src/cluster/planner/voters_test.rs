@@ -31,7 +31,7 @@ fn cluster(zones: &str, members: usize, voters: u32) -> (View, Layout) {
     (view, layout)
 }
 
-fn next(view: &View, layout: &mut Layout) -> String {
+fn start_next_role_change(view: &View, layout: &mut Layout) -> String {
     let step = view.start_role_change(layout);
     step.map_or_else(String::new, |it| format!("{}>{}", it.from, it.to))
 }
@@ -52,13 +52,17 @@ fn lost_member_is_replaced_from_its_zone_by_a_node_with_space() {
         },
     );
     *node(&mut view, "n2") = NodeView::default();
-    assert_eq!(next(&view, &mut layout), "", "it is only down");
+    assert_eq!(
+        start_next_role_change(&view, &mut layout),
+        "",
+        "it is only down"
+    );
     node(&mut view, "n2").is_lost = true;
     node(&mut view, "n5").free_bytes = 150;
-    assert_eq!(next(&view, &mut layout), "n2>n6");
-    assert_eq!(next(&view, &mut layout), "");
+    assert_eq!(start_next_role_change(&view, &mut layout), "n2>n6");
+    assert_eq!(start_next_role_change(&view, &mut layout), "");
     node(&mut view, "n6").is_up = false;
-    assert_eq!(next(&view, &mut layout), ">n3");
+    assert_eq!(start_next_role_change(&view, &mut layout), ">n3");
     assert!(!layout.nodes[6].changes_role);
 }
 
@@ -68,7 +72,7 @@ fn nothing_changes_without_a_number_of_voters_or_without_a_successor() {
         let (mut view, mut layout) = cluster(zones, 3, voters);
         view.nodes.remove("n2");
         let before = layout.clone();
-        assert_eq!(next(&view, &mut layout), "");
+        assert_eq!(start_next_role_change(&view, &mut layout), "");
         assert_eq!(layout, before);
     }
 }
@@ -77,22 +81,26 @@ fn nothing_changes_without_a_number_of_voters_or_without_a_successor() {
 fn surplus_members_restart_one_at_a_time_and_only_while_all_nodes_are_ready() {
     let (mut view, mut layout) = cluster("aabbc", 5, 3);
     node(&mut view, "n0").can_lead = false;
-    assert_eq!(next(&view, &mut layout), "");
+    assert_eq!(start_next_role_change(&view, &mut layout), "");
     node(&mut view, "n0").can_lead = true;
-    assert_eq!(next(&view, &mut layout), "n3>");
-    assert_eq!(next(&view, &mut layout), "");
+    assert_eq!(start_next_role_change(&view, &mut layout), "n3>");
+    assert_eq!(start_next_role_change(&view, &mut layout), "");
     layout.nodes[3].changes_role = false;
     layout.nodes[3].is_data_node = true;
-    assert_eq!(next(&view, &mut layout), "", "n3 has not restarted");
+    assert_eq!(
+        start_next_role_change(&view, &mut layout),
+        "",
+        "n3 has not restarted"
+    );
     node(&mut view, "n3").is_member = false;
-    assert_eq!(next(&view, &mut layout), "n1>");
+    assert_eq!(start_next_role_change(&view, &mut layout), "n1>");
 }
 
 #[test]
 fn demotion_is_needless_once_the_member_is_back_and_its_successor_is_gone() {
     let (mut view, mut layout) = cluster("abcc", 3, 3);
     let live = view.nodes.remove("n2").expect("a node");
-    assert_eq!(next(&view, &mut layout), "n2>n3");
+    assert_eq!(start_next_role_change(&view, &mut layout), "n2>n3");
     let successor = layout.nodes.pop().expect("a node");
     assert_eq!(view.needless_demotions(&layout).count(), 0);
     view.nodes.insert("n2".into(), live);
@@ -106,9 +114,9 @@ fn nodes_without_kafka_are_promoted_last_and_demoted_first() {
     let (mut view, mut layout) = cluster("aaaaa", 3, 3);
     view.nodes.remove("n2");
     node(&mut view, "n3").lacks_kafka = true;
-    assert_eq!(next(&view, &mut layout), "n2>n4");
+    assert_eq!(start_next_role_change(&view, &mut layout), "n2>n4");
 
     let (mut view, mut layout) = cluster("aaaa", 4, 3);
     node(&mut view, "n1").lacks_kafka = true;
-    assert_eq!(next(&view, &mut layout), "n1>");
+    assert_eq!(start_next_role_change(&view, &mut layout), "n1>");
 }

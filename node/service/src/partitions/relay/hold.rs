@@ -2,10 +2,13 @@
 //! change to a fan-in or an event) may publish a message in partition 0. That message is held back
 //! until the step's source partition has relayed its earlier messages.
 //!
-//! A held message also delays the rest of its outbox. So it waits for earlier messages only if
-//! their obstacle would block that outbox anyway. It does not wait for a source that is down. Nor
-//! does it wait for messages that are blocked by the byte quota, from which the held message is
-//! exempt. A source that cannot reach the target takes a [detour](super::detour).
+//! Holding a message also delays the rest of its outbox. So a message is held only if the obstacle
+//! to the earlier messages would block that outbox anyway. It is not held in two cases:
+//!
+//! * The source partition is down.
+//! * The earlier messages are blocked by the byte quota, which does not apply to this message.
+//!
+//! A source that cannot reach the target sends its earlier messages on a [detour](super::detour).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -126,8 +129,9 @@ impl Service {
     }
 
     /// Asks partition `source` for the sequence number of its oldest unrelayed batch for the
-    /// outbox's queue and target. Returns `u64::MAX` if there is none or the source is down, and 0
-    /// if the source should answer again soon.
+    /// outbox's queue and target. Returns `u64::MAX` if there is no such batch or the source is
+    /// down, so that nothing is held back. Returns 0 during a brief outage, so that the wait
+    /// continues.
     async fn probe_oldest_unsent(&self, served: &Served, outbox: &Outbound, source: u32) -> u64 {
         let question = Relay {
             namespace: bind(&outbox.namespace, source),

@@ -1,9 +1,11 @@
-//! Keeps a relayed step of a fan-in or an event in order with the other messages of its partition.
+//! Keeps a relayed step (a change to a fan-in or an event) in order with the other messages from
+//! the same source partition.
 //!
-//! The step's message takes a detour through partition 0. So the step waits for earlier messages,
-//! and later transactions that publish with the same queue and key wait for the step. If the
-//! earlier messages are stuck, the step goes ahead, because other fan-ins and events would stall
-//! behind it; see [`super::hold`].
+//! A step may trigger a message, which travels through partition 0 instead of directly to its
+//! target. So the step waits until earlier messages are relayed. Later transactions in turn wait
+//! for the step, if they publish with the same queue and key. If the earlier messages are stuck,
+//! the step goes ahead, because other fan-ins and events would stall behind it; see
+//! [`super::hold`].
 
 use std::ops::Range;
 use std::time::Duration;

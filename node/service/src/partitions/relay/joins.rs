@@ -251,9 +251,9 @@ impl Service {
     }
 }
 
-/// Clears the partition assigned to an event's waiter (the message that the event publishes when it
-/// fires), if the waiter's queue lacks that partition. The waiter's id then selects the partition.
-/// Clients assign a waiter without a key to the event's own partition.
+/// Clears the partition of an event's waiter (the message that the event publishes when it fires),
+/// if the waiter's queue lacks that partition. This is needed because clients assign every waiter
+/// without a key to the event's own partition. The waiter's id then selects the partition instead.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
         return;
@@ -272,7 +272,7 @@ fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
 }
 
 /// Answers another shard's probe about a join (a fan-in or an event).
-pub(super) async fn answer(
+pub(super) async fn answer_join_probe(
     served: &Served,
     command: &Relay,
 ) -> Result<RelayResponse, CommandError> {
@@ -283,7 +283,7 @@ pub(super) async fn answer(
         .unwrap_or_default();
     let join = Join::decode(encoded).map_err(|e| CommandError::Internal(e.to_string()))?;
     if removals::is_probe(&join) {
-        return removals::answer(served, &command.namespace, &join).await;
+        return removals::answer_transit_probe(served, &command.namespace, &join).await;
     }
     let has_first = split(&command.namespace).1 == Some(0);
     let (found, _) = served

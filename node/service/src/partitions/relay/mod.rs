@@ -1,10 +1,12 @@
 //! Relays messages and definitions between partitions, and delays a request's response until its
 //! messages have arrived.
 //!
-//! A shard's leader empties the outboxes of its partitions (`send`), and proposes the relays that
-//! other partitions send to them (`take`). All progress is in the state, so a new leader simply
-//! sends again. `probe` refuses a publish that partition 0 could not pass on. When partition 0
-//! passes messages on, the source partition keeps them until they have arrived (`onward`).
+//! * `send`: a shard's leader empties the outboxes of its partitions.
+//! * `take`: the target's leader proposes the relays that it receives.
+//! * `probe`: refuses a publish that partition 0 could not pass on.
+//! * `onward`: while partition 0 passes messages on, their source keeps them until they arrive.
+//!
+//! All progress is in the replicated state, so a new leader simply sends again.
 
 mod detour;
 mod health;

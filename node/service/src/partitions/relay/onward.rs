@@ -61,7 +61,7 @@ impl Served {
 
     /// Removes the delivered batches with these sequence numbers from their outbox. Returns whether
     /// that succeeded.
-    pub(super) async fn trim(&self, numbers: &[u64]) -> bool {
+    pub(super) async fn trim_delivered(&self, numbers: &[u64]) -> bool {
         for some in numbers.chunks(RELAY_PARCELS_MAX) {
             let command = TrimRelayed {
                 numbers: some.to_vec(),
@@ -110,12 +110,14 @@ impl Service {
                     .await;
             }
             let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
-            let sent = self.send(served, outbox, outbox.target, numbers).await;
+            let sent = self
+                .send_relay(served, outbox, outbox.target, numbers)
+                .await;
             let whole = &new[..new.partition_point(|parcel| parcel.numbers.end <= sent.next)];
             let starts = whole.iter().map(|parcel| parcel.numbers.start);
             let arrived = Vec::from_iter(starts.filter(|number| !sent.pending.contains(number)));
             if let Some(last) = whole.last()
-                && served.trim(&arrived).await
+                && served.trim_delivered(&arrived).await
             {
                 served
                     .relays
@@ -156,7 +158,7 @@ impl Service {
                 .await;
             let Ok(answer) = answer else { continue };
             numbers.retain(|number| answer.pending.binary_search(number).is_err());
-            if !numbers.is_empty() && served.trim(&numbers).await {
+            if !numbers.is_empty() && served.trim_delivered(&numbers).await {
                 changed_at = Instant::now();
             }
         }

@@ -37,7 +37,7 @@ impl Served {
         let Some(last) = numbers.last() else {
             return true;
         };
-        let is_trimmed = self.trim(numbers).await;
+        let is_trimmed = self.trim_delivered(numbers).await;
         if is_trimmed {
             let mut all = self.relays.overtaking.lock();
             all.entry(outbox.key.clone()).or_default().trimmed = *last;

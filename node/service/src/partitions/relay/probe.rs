@@ -1,10 +1,12 @@
 //! Probes partition 0 about a transaction's messages before another partition commits them. Only
 //! partition 0 has all queues, routes and exchanges.
 //!
-//! Subjects and exchanges are resolved to queues for each transaction. Their messages are then
-//! relayed per queue, so that a full queue delays no other. The probe for a named queue only
-//! catches misspellings. If it gets no answer, the transaction commits and its messages wait. The
-//! exception is a queue that may have a schema rule unknown to this partition.
+//! For messages that are routed by subject or through exchanges, every transaction asks for the
+//! target queues. The messages are then relayed per queue, so that a full queue delays no other.
+//!
+//! For messages that name their queue, the probe only catches a misspelled name. If partition 0
+//! does not answer, the transaction commits anyway, and the messages wait in their outbox. It does
+//! not commit if the queue may have a schema rule that this partition does not know.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,7 +74,7 @@ impl Service {
     /// Asks partition 0 about a transaction's messages, and refuses the transaction if they could
     /// not be delivered. Otherwise applies the exchanges' delays to the messages, and returns their
     /// routes.
-    pub(crate) async fn probe(
+    pub(crate) async fn probe_transaction(
         &self,
         context: &Context,
         all: &mut Transaction,
@@ -417,7 +419,10 @@ pub(super) fn check_refusal(answer: &RelayResponse, queue: &str) -> Result<(), R
 }
 
 /// In partition 0, answers another partition's probe about whether its messages would be accepted.
-pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
+pub(super) async fn answer_message_probe(
+    shard: &Shard,
+    command: &Relay,
+) -> Result<RelayResponse, CommandError> {
     let Parcel {
         lengths,
         mut messages,

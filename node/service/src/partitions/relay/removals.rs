@@ -47,7 +47,7 @@ impl Transaction {
 
     /// Whether the transaction deletes the fan-in or event `key` even if it is still open, without
     /// cancelling the message that waits for it.
-    fn discards(&self, key: &str) -> bool {
+    fn discards_join(&self, key: &str) -> bool {
         !Join::is_continued(&self.joins, key) && self.cancel.iter().all(|cancel| cancel.id != key)
     }
 }
@@ -63,7 +63,7 @@ impl Service {
         context.permit_command(&all.permission_outline(context.namespace()).into())?;
         let each = all
             .removed_names()
-            .map(|key| self.check_no_step(context, key, all.discards(key)))
+            .map(|key| self.check_no_step(context, key, all.discards_join(key)))
             .collect();
         let Err(error) = probe::check_all(each).await else {
             return Ok(());
@@ -91,9 +91,9 @@ impl Service {
             .await
     }
 
-    /// Checks that a change to a fan-in or event would not overtake a removal of it that is still
-    /// being relayed. While partition 0 is down, the change waits only for other partitions'
-    /// removals and signals.
+    /// Checks that `step`, a change to a fan-in or event, would not overtake a removal of that
+    /// fan-in or event that is still being relayed. While partition 0 is down, `step` waits only
+    /// for other partitions' removals and signals.
     pub(super) async fn check_no_removal_in_transit(
         &self,
         served: &Served,
@@ -206,7 +206,7 @@ pub(super) fn is_probe(join: &Join) -> bool {
 /// Answers another shard's probe for changes to a fan-in or event that are still being relayed. It
 /// waits only for changes that are already in the outboxes. A busy outbox keeps getting new
 /// changes, so waiting for all would never end.
-pub(super) async fn answer(
+pub(super) async fn answer_transit_probe(
     served: &Served,
     namespace: &str,
     question: &Join,

@@ -123,14 +123,15 @@ impl Service {
             }
             let (arrived, lacking) = split_by_arrival(&waiting, &next);
             if !arrived.is_empty() {
-                served.trim(&arrived).await;
+                served.trim_delivered(&arrived).await;
                 continue;
             }
             let idle = lacking
                 .into_iter()
                 .filter(|(target, _)| busy.insert(*target));
-            sending
-                .extend(idle.map(|(target, numbers)| self.send(served, outbox, target, numbers)));
+            sending.extend(
+                idle.map(|(target, numbers)| self.send_relay(served, outbox, target, numbers)),
+            );
             let mut sent = tokio::select! {
                 biased;
                 sent = sending.next() => sent,
@@ -175,7 +176,7 @@ impl Service {
 
     /// Sends one relay command to partition `target`. The command carries the outbox's batches with
     /// sequence numbers in `numbers`, from the first, as far as they fit.
-    pub(super) async fn send(
+    pub(super) async fn send_relay(
         &self,
         served: &Served,
         outbox: &Outbound,

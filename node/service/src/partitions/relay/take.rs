@@ -95,12 +95,12 @@ impl Service {
         let answer = match purpose {
             Purpose::Store => self.take_relay(&served, command).await,
             Purpose::Probe if command.cargo() == Cargo::Joins => {
-                joins::answer(&served, &command).await
+                joins::answer_join_probe(&served, &command).await
             }
             Purpose::Probe if command.cargo() == Cargo::Placed => {
                 served.answer_oldest_unsent_probe(&command).await
             }
-            Purpose::Probe => probe::answer(shard, &command).await,
+            Purpose::Probe => probe::answer_message_probe(shard, &command).await,
             Purpose::NewRule(rule) => {
                 Box::pin(self.learn_rule(&served, &namespace, rule)).await?;
                 Ok(RelayResponse::default())
@@ -188,10 +188,10 @@ impl Service {
                     return Err(CommandError::Internal(problem.into()));
                 }
             };
-        // Before format version 7, the source partition confirms every accepted batch to its
-        // clients. So respond only once the messages have reached their final partitions. If the
-        // relay names a queue, `pending` below checks the arrival instead, because `span` may
-        // include the source's own batches.
+        // Respond only once the messages have reached their final partitions. Before format version
+        // 7, the source confirms a batch to its client as soon as this partition accepts it. Skip
+        // this wait if the relay names a queue, because `span` may then include the source's own
+        // batches. `pending` below checks the arrival in that case.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.
             served

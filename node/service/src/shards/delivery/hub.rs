@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::watches::{Watch, Watches};
 
-/// The most notifications queued for one consumer's stream. A consumer that exceeds this loses its
-/// stream. It must have stopped reading, because its credit limits how many assignments it gets.
+/// The most notifications queued for one consumer. Beyond this, the hub closes the consumer's
+/// stream. Credit limits a consumer's assignments, so only one that stopped reading gets this many.
 const NOTIFICATIONS_MAX: usize = 16 * 1024;
 
 /// A notification for one consumer.
@@ -84,7 +84,7 @@ impl Session {
 }
 
 impl Session {
-    fn absent(&self, consumer: u64) -> Absent {
+    fn to_absent(&self, consumer: u64) -> Absent {
         Absent {
             consumer,
             generation: self.generation,
@@ -249,7 +249,7 @@ impl Hub {
         };
         let overdue = consumers.iter().filter(|(_, session)| is_overdue(session));
         overdue
-            .map(|(consumer, session)| session.absent(*consumer))
+            .map(|(consumer, session)| session.to_absent(*consumer))
             .collect()
     }
 
@@ -262,7 +262,7 @@ impl Hub {
                 .lost_at
                 .is_some_and(|at| now.saturating_duration_since(at) >= after);
             if is_lost && !std::mem::replace(&mut session.is_muted, is_lost) {
-                muted.push(session.absent(*consumer));
+                muted.push(session.to_absent(*consumer));
             }
         }
         muted

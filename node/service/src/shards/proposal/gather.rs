@@ -186,7 +186,7 @@ mod tests {
 
     const ENTRY_BYTES: usize = 10_000;
 
-    fn waiting(bytes: usize) -> (QueuedCommand, oneshot::Receiver<Answer>) {
+    fn queued_command(bytes: usize) -> (QueuedCommand, oneshot::Receiver<Answer>) {
         let op = match bytes {
             0 => Op::Tick(Tick {}),
             _ => Op::Publish(Publish {
@@ -231,7 +231,7 @@ mod tests {
         let (queue, mut batcher) = batcher();
         let mut receivers = Vec::new();
         for bytes in [4000, 4000, 4000, 0, 50_000, 0, 9_900, 3000] {
-            let (waiting, answer) = waiting(bytes);
+            let (waiting, answer) = queued_command(bytes);
             assert!(queue.try_send(waiting).is_ok());
             receivers.push(answer);
         }
@@ -256,7 +256,7 @@ mod tests {
         let (queue, mut batcher) = batcher();
         let mut receivers = Vec::new();
         let mut enqueue = |urgency| {
-            let (mut waiting, answer) = waiting(10);
+            let (mut waiting, answer) = queued_command(10);
             waiting.urgency = urgency;
             assert!(queue.try_send(waiting).is_ok());
             receivers.push(answer);
@@ -285,7 +285,7 @@ mod tests {
         let (queue, mut batcher) = batcher();
         let mut receivers = Vec::new();
         for bytes in [1, 2, 3, 9_990, 4, 5] {
-            let (waiting, answer) = waiting(bytes);
+            let (waiting, answer) = queued_command(bytes);
             assert!(queue.try_send(waiting).is_ok());
             receivers.push(Some(answer));
         }

@@ -10,15 +10,17 @@
 //!   since. Its wall clock is ignored at that point. A timestamp that arrives late counts as at
 //!   least the previous one plus 90% of the time elapsed since, which is the slowest that
 //!   replicated time can run.
-//! * **A leader with no recent timestamp** consults the voters. If it has not yet applied a
-//!   timestamp from a then-current term, time steps forward to the value that a majority of their
-//!   clocks have reached. This gives a new cluster, or one that was down for days, the correct
-//!   time. The clock of a voter that elected it may be far behind, so the leader checks again when
-//!   it first hears from each other voter.
+//! * **A leader with no recent timestamp** consults the voters. A timestamp is recent if this
+//!   process applied it while the timestamp's term was still current. Without one, time steps
+//!   forward to the value that a majority of the voters' clocks have reached. This gives a new
+//!   cluster, or one that was down for days, the correct time. The clock of a voter that elected
+//!   the leader may be far behind, so the leader checks again when it first hears from each other
+//!   voter.
 //! * **The leader writes a timestamp** at least every [`STAMP_AGE_MS_MAX`], so that its successor
 //!   has a recent one even if the cluster is idle.
 //! * **A read uses a time at most [`UNSTAMPED_MS_MAX`] past the last timestamp**, because the next
-//!   leader may not take the same step. After a larger step, the read waits for a new timestamp.
+//!   leader may not know that time has stepped forward. After a larger step, the read waits for a
+//!   new timestamp.
 //!
 //! Consequences:
 //!
@@ -30,8 +32,9 @@
 //!   correcting it takes ten times the error. Meanwhile it runs at 90% to 110% speed, and deadlines
 //!   still follow it. Fixing the clocks and restarting all nodes steps it forward immediately; it
 //!   never steps back.
-//! * A single slow clock has the same effect if the first leader needs that node's vote and never
-//!   hears from enough other voters: when two clocks differ, the earlier one is the safer choice.
+//! * A single slow clock can also make replicated time wrong in this way. That happens if the first
+//!   leader needs that node's vote, and never hears from enough other voters. The leader then has
+//!   two clocks that differ, and follows the earlier one because that is safer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -307,9 +310,9 @@ impl LeaderClock {
             return extrapolated_us / 1000;
         };
         let leading = match self.leading.take().filter(|leading| leading.term == term) {
-            Some(leading) if leading.unheard > 0 => {
-                leading.advanced_to(wall_us, at).corrected(agreed())
-            }
+            Some(leading) if leading.unheard > 0 => leading
+                .advanced_to(wall_us, at)
+                .stepped_to_agreed_time(agreed()),
             Some(leading) => leading.advanced_to(wall_us, at),
             None if self.knows_time => Leading {
                 term,
@@ -363,10 +366,10 @@ impl LeaderClock {
 }
 
 impl Leading {
-    /// Steps the time forward to the voters' agreed time, if another voter has just reported and
-    /// the agreed time is far ahead. A small difference is left to slewing, because a step ends
-    /// leases early.
-    fn corrected(self, AgreedTime { wall_ms, unheard }: AgreedTime) -> Self {
+    /// Steps the time forward to the time that a majority of the voters' clocks have reached, if
+    /// another voter has just reported and that time is far ahead. A small difference is left to
+    /// slewing, because a step ends leases early.
+    fn stepped_to_agreed_time(self, AgreedTime { wall_ms, unheard }: AgreedTime) -> Self {
         let steps =
             unheard < self.unheard && wall_ms > self.now_us / 1000 + CLOCK_DIFFERENCE_MS_MAX;
         let now_us = if steps {
