@@ -1,5 +1,5 @@
-//! The digest of the whole state, used to compare replicas (guarantee P10). It is updated as rows
-//! change, never by a scan.
+//! The digest (checksum) of the whole state, used to compare replicas (guarantee P10). It is
+//! updated as rows change, never by a scan.
 //!
 //! The digest is the sum, modulo 2^128, of the xxh3-128 of every row. A sum does not depend on
 //! write order, and a row is removed by subtracting its hash. The digest's own row is excluded. So
@@ -62,7 +62,7 @@ impl Memo {
 
 impl<'a, S: Store> Digested<'a, S> {
     pub(crate) fn open(store: &'a mut S) -> Result<Self, StoreError> {
-        let sum = stored(store)?;
+        let sum = read_digest(store)?;
         Ok(Self {
             store,
             sum,
@@ -334,7 +334,7 @@ fn row_hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
 }
 
 /// The stored digest; zero for an empty state.
-pub(crate) fn stored(store: &impl Read) -> Result<u128, StoreError> {
+pub(crate) fn read_digest(store: &impl Read) -> Result<u128, StoreError> {
     let Some(row) = store.get(&key::digest())? else {
         return Ok(0);
     };

@@ -26,7 +26,7 @@ use crate::workflows::journal;
 /// Looks up the id hashes of a batch, where 0 means that a message has no id. For each duplicate,
 /// returns the position of the message that already has the id, either in the queue or earlier in
 /// the batch.
-pub(crate) fn resolve<S: Store>(
+pub(crate) fn find_duplicates<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     ids: &[u128],
@@ -42,7 +42,7 @@ pub(crate) fn resolve<S: Store>(
             (0, _) => None,
             (_, Some(position)) => Some(*position),
             (id, None) => match find(tx, queue, id, &mut gone)? {
-                None if keeps_ids => journal::finished(&tx.rows, queue, id)?,
+                None if keeps_ids => journal::find_finished_run(&tx.rows, queue, id)?,
                 found => found,
             },
         };

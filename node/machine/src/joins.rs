@@ -1,8 +1,9 @@
 //! The records of fan-ins and events. They are JSON values in the KV, in a format that clients from
 //! before version 7 read and write themselves.
 //!
-//! Such a client fails on a `Record` variant that it does not know. The failure is intended:
-//! otherwise the client would drop a timeout, or start a second record for the same name.
+//! Such an old client fails on a `Record` variant that it does not know. The failure is intended.
+//! Without it, the client would lose the record's timeout, or start a second record for the same
+//! name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -193,12 +194,12 @@ impl Children {
     }
 
     /// The number of the fan-in's finished children.
-    pub(crate) fn done(&self) -> u32 {
+    pub(crate) fn done_count(&self) -> u32 {
         self.of.saturating_sub(self.remaining)
     }
 
     /// The indexes of the fan-in's first few unfinished children.
-    pub(crate) fn missing(&self) -> Vec<u32> {
+    pub(crate) fn first_missing_indexes(&self) -> Vec<u32> {
         let bits = self.decode_bitmap();
         (0..self.of)
             .filter(|index| !is_set(&bits, *index))

@@ -74,8 +74,8 @@ impl LaneStore {
             }
             _ => read_covering_page(store, id)?.unwrap_or_else(|| (u64::MAX, Bytes::new())),
         };
-        let from =
-            lane_page::take(&mut &stored[..])?.map_or(id.lane, |(first, _)| first.min(id.lane));
+        let from = lane_page::take_record(&mut &stored[..])?
+            .map_or(id.lane, |(first, _)| first.min(id.lane));
         let page = self.pages.entry(LaneId { lane: bound, ..id });
         let page = page.or_insert_with(|| Page {
             from,
@@ -199,7 +199,7 @@ pub(crate) fn list(
     {
         let mut rest = &page[..];
         let mut lowest = lane;
-        while let Some((hash, lane)) = lane_page::take(&mut rest)? {
+        while let Some((hash, lane)) = lane_page::take_record(&mut rest)? {
             if !(lowest..=bound).contains(&hash) {
                 return Err(StoreError(format!(
                     "{sub:?}: ordering group {hash:x} is out of order"

@@ -66,7 +66,7 @@ pub(crate) fn push<S: Store>(
     outbox.next += 1;
     outbox.messages += count;
     tx.put_message(&place, &outbox)?;
-    shared::pin(tx, of.body())
+    shared::pin(tx, of.body_key())
 }
 
 fn create<S: Store>(
@@ -83,7 +83,7 @@ fn create<S: Store>(
     }
     let mut outbox = Outbox {
         id: ids.last_outbox,
-        to: of.target(),
+        to: of.describe_target(),
         since_ms: tx.now_ms,
         ..Outbox::default()
     };
@@ -155,7 +155,7 @@ pub(crate) fn remove<S: Store>(
         return tx.put_message(place, &of.skip_first(count));
     }
     tx.rows.delete(place)?;
-    shared::unpin(tx, of.body())
+    shared::unpin(tx, of.body_key())
 }
 
 /// Applies backpressure to a client's publish. The publish is refused if too many of the queue's

@@ -27,7 +27,7 @@ const HEIRS_MAX: usize = 16;
 
 /// The owner to record for a forward rule, route, exchange or binding that the current command
 /// creates. Messages later flow through it with that user's permissions.
-pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
+pub(crate) fn current_owner<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
     let namespace = if namespace.is_empty() {
         "default"
     } else {
@@ -41,17 +41,19 @@ pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner
 }
 
 /// The owners to record when an object is declared again: the current command's user, as in
-/// [`current`], plus the users in `before` that still exist.
+/// [`current_owner`], plus the users in `before` that still exist.
 pub(crate) fn with_earlier_owners<S: Store>(
     tx: &Tx<'_, S>,
     namespace: &str,
     before: Option<&Owner>,
 ) -> Result<Option<Owner>, StoreError> {
-    let Some(mut owner) = current(tx, namespace) else {
+    let Some(mut owner) = current_owner(tx, namespace) else {
         return Ok(None);
     };
     for id in before.into_iter().flat_map(Owner::users) {
-        if id != owner.user && owner.others.len() + 1 < OWNERS_MAX && user(&tx.rows, id)?.is_some()
+        if id != owner.user
+            && owner.others.len() + 1 < OWNERS_MAX
+            && find_user(&tx.rows, id)?.is_some()
         {
             owner.others.push(id);
         }
@@ -66,7 +68,10 @@ impl Owner {
 }
 
 /// A user's name and record, by id.
-pub(crate) fn user(rows: &impl Read, id: u64) -> Result<Option<(String, row::User)>, StoreError> {
+pub(crate) fn find_user(
+    rows: &impl Read,
+    id: u64,
+) -> Result<Option<(String, row::User)>, StoreError> {
     let Some(Caller { name, .. }) = row::get(rows, &key::caller(id))? else {
         return Ok(None);
     };
@@ -183,7 +188,7 @@ impl Owners {
 /// its heir. The heir is the user who deleted the account. If the heir is deleted too, the heir's
 /// heir is used, and so on.
 fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
-    if let Some((_, row)) = user(rows, id)? {
+    if let Some((_, row)) = find_user(rows, id)? {
         return Ok(vec![row.user.grants]);
     }
     let heir = if inherits && !planted(Bug::HeirIgnored) {
@@ -199,7 +204,7 @@ fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>
         if next == 0 {
             break;
         }
-        if let Some((_, row)) = user(rows, next)? {
+        if let Some((_, row)) = find_user(rows, next)? {
             return Ok(vec![grants, row.user.grants]);
         }
         next = row::get(rows, &key::heir(next))?.map_or(0, |heir: Heir| heir.user);

@@ -1,9 +1,9 @@
 //! Rejects failing commands on the leader without a log entry.
 //!
-//! A refusal changes nothing, so it need not be ordered in the log. It only has to be correct for a
-//! state that includes every write acknowledged before the request. The caller must pass such a
-//! state. A request is prechecked only if it is large, or if clients retry it in a loop when it is
-//! refused.
+//! A refusal changes nothing, so it need not be ordered in the log. The refusal only has to be
+//! correct for an up-to-date state. The caller must therefore pass a state that includes every
+//! write that was acknowledged before the request. A request is prechecked only if it is large, or
+//! if clients retry it in a loop when it is refused.
 
 use crate::command::{Publish, PublishTo, Transact};
 use crate::error::Stop;
@@ -86,7 +86,7 @@ pub(crate) fn check_publish(store: &impl Read, command: &Publish) -> Result<(), 
 pub(crate) fn check_transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
     let row = current_session(store, command.producer, command.epoch)?;
     let is_known =
-        row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
+        row.is_some() && receipts::read_stored(store, command.producer, command.seq)?.is_some();
     // Skip the checks for a retry of a committed transaction. Also skip them in partitions other
     // than 0, where an unknown queue is no error because messages for it are relayed to partition
     // 0.

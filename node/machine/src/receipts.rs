@@ -1,9 +1,10 @@
-//! The receipts of transactions, which make a retry harmless (guarantee P5).
+//! Stores a receipt for each committed transaction. A retry gets that receipt, and is not applied
+//! again (guarantee P5).
 //!
-//! A receipt is found by its sequence number, in whichever entry a retry arrives. Since version 3,
-//! short receipts of consecutive numbers share a page, which an entry reads and writes once. Other
-//! receipts have a row each. A leader may propose an entry of an older version after a newer one,
-//! so every version reads both layouts.
+//! A retry finds its receipt by sequence number, whichever Raft entry the retry is in. Since
+//! version 3, short receipts with consecutive numbers share one row, called a page. An entry reads
+//! and writes each page once. Other receipts have a row each. A leader may propose an entry of an
+//! older version after a newer one, so every version reads both layouts.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -48,7 +49,7 @@ struct Page {
 }
 
 /// Reads a receipt from the store, as of the last applied entry.
-pub(crate) fn stored(
+pub(crate) fn read_stored(
     store: &impl Read,
     producer: u64,
     seq: u64,

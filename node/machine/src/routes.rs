@@ -46,13 +46,13 @@ pub(crate) fn check(routes: &[String]) -> Result<(), Refusal> {
 }
 
 /// The routes of a queue, in the order in which they were given.
-pub(crate) fn of(rows: &impl Read, id: QueueId) -> Result<Vec<String>, StoreError> {
+pub(crate) fn read_routes(rows: &impl Read, id: QueueId) -> Result<Vec<String>, StoreError> {
     Ok(row::get(rows, &key::routes(id))?.map_or_else(Vec::new, |row: Routes| row.patterns))
 }
 
 /// The user who set the routes of a queue.
 pub(crate) fn owner_of(rows: &impl Read, id: QueueId) -> Result<Option<Owner>, StoreError> {
-    let Some(route) = of(rows, id)?.pop() else {
+    let Some(route) = read_routes(rows, id)?.pop() else {
         return Ok(None);
     };
     let row: Option<Routed> = row::get(
@@ -70,7 +70,7 @@ pub(crate) fn set<S: Store>(
     name: &str,
     routes: &[String],
 ) -> Result<bool, Stop> {
-    let old = of(&tx.rows, id)?;
+    let old = read_routes(&tx.rows, id)?;
     if old == routes {
         return Ok(false);
     }
@@ -84,7 +84,7 @@ pub(crate) fn set<S: Store>(
         let row = Routed {
             name: name.into(),
             patterns,
-            owner: owner::current(tx, namespace),
+            owner: owner::current_owner(tx, namespace),
         };
         tx.put_message(&key::route(id.namespace, token, id.queue), &row)?;
     }
@@ -101,7 +101,7 @@ pub(crate) fn set<S: Store>(
 
 /// Removes a queue's routes.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
-    for token in group_by_first_token(&of(&tx.rows, id)?).keys() {
+    for token in group_by_first_token(&read_routes(&tx.rows, id)?).keys() {
         tx.rows
             .delete(&key::route(id.namespace, *token, id.queue))?;
     }

@@ -14,7 +14,7 @@ use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
-use crate::workflows::settings::unsupported;
+use crate::workflows::settings::unsupported_error;
 
 /// Checks a queue's schema settings. For an update, call this after the omitted settings are filled
 /// in.
@@ -27,7 +27,7 @@ pub(crate) fn check_settings(queue: &QueueSettings) -> Result<(), Refusal> {
         });
     }
     match queue.workflow() && queue.rule() != 0 {
-        true => Err(unsupported("schema_id", "a schema")),
+        true => Err(unsupported_error("schema_id", "a schema")),
         false => Ok(()),
     }
 }

@@ -1,12 +1,12 @@
 //! Tombstones of deleted queues. They record where positions and lease tokens resume if the name is
 //! reused (guarantees P2, P4).
 //!
-//! A message or lease is identified by its queue's name and its position or token: in transactions,
-//! in readers' cursors, and as a fencing token in external databases. Positions and tokens are
-//! therefore never reused under a name, so an old reference cannot hit a message of a recreated
-//! queue. Beyond [`TOMBSTONES_MAX`], the oldest tombstone is merged into the namespace's *floor*:
-//! the position and token at which a queue starts if its name has no tombstone. That may skip
-//! numbers, but never repeats one.
+//! Clients identify a message by its queue's name and its position, and a lease by that name and
+//! its token. They use these references in transactions, in readers' cursors, and as fencing tokens
+//! in external databases. Positions and tokens are therefore never reused under a name, so an old
+//! reference cannot hit a message of a recreated queue. Beyond [`TOMBSTONES_MAX`], the oldest
+//! tombstone is merged into the namespace's *floor*: the position and token at which a queue starts
+//! if its name has no tombstone. That may skip numbers, but never repeats one.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -28,7 +28,7 @@ pub(crate) fn insert<S: Store>(
     next_position: u64,
     next_token: u64,
 ) -> Result<(), StoreError> {
-    let floor = floor(counters);
+    let floor = default_start(counters);
     if next_position <= floor.next_position && next_token <= floor.next_token {
         return Ok(()); // the name would resume at the floor anyway
     }
@@ -72,7 +72,7 @@ pub(crate) fn take<S: Store>(
             counters.tombstones = counters.tombstones.saturating_sub(1);
             former
         }
-        None => floor(counters),
+        None => default_start(counters),
     };
     if begin.next_token > 1 && planted(Bug::TokensBeginAgain) {
         begin.next_token = 1;
@@ -85,7 +85,7 @@ pub(crate) fn take<S: Store>(
 
 /// The first position and lease token of a new queue, if no deleted queue has left a tombstone
 /// under its name.
-fn floor(counters: &Namespace) -> Tombstone {
+fn default_start(counters: &Namespace) -> Tombstone {
     let next_position = counters.floor_position.max(1);
     let next_token = counters.floor_token.max(1);
     Tombstone {

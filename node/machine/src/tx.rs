@@ -1,5 +1,6 @@
-//! The context for applying one Raft entry: the stored rows and their digest, a cache of decoded
-//! rows, the effects so far, and the subscriptions that may have messages to lease afterwards.
+//! The context for applying one Raft entry. It accesses the stored rows, updates their digest and
+//! caches decoded rows. It also collects the entry's effects, and the subscriptions that may have
+//! messages to lease afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -349,8 +350,8 @@ impl<'a, S: Store> Tx<'a, S> {
         self.queues.loaded(id)
     }
 
-    /// Some queues have length limits that count only ready messages. Lists the subscriptions of
-    /// such queues, as far as this Raft entry has read them.
+    /// Lists the subscriptions whose queue limits its ready messages. Includes only subscriptions
+    /// and queues that this Raft entry has read.
     pub(crate) fn ready_limited_subs(&self) -> Vec<SubId> {
         let is_limited = |id: &SubId| {
             self.loaded_queue(id.queue)
@@ -397,7 +398,7 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// Marks a subscription, so that its ready messages are leased to consumers once the Raft
     /// entry's commands are applied.
-    pub(crate) fn touch(&mut self, id: SubId) {
+    pub(crate) fn mark_for_assignment(&mut self, id: SubId) {
         self.dirty.insert(id);
     }
 
@@ -421,7 +422,7 @@ impl<'a, S: Store> Tx<'a, S> {
     }
 
     /// The name of the current command's user; empty if there is none.
-    pub(crate) fn user(&self) -> &str {
+    pub(crate) fn user_name(&self) -> &str {
         match &self.last_caller {
             Some((user, row)) if *user == self.caller => &row.name,
             _ => "",

@@ -1,6 +1,6 @@
-//! Estimates an operation's weight: the stored records that it accesses, computed without reading
-//! the state. The leader limits each log entry by weight as well as by bytes, so that applying it
-//! takes a bounded time.
+//! Estimates an operation's weight, which is the number of rows that it touches. The estimate does
+//! not read the state. The leader limits each log entry by weight as well as by bytes, so that
+//! applying it takes a bounded time.
 //!
 //! A weight counts rows, as [`crate::limits::ENTRY_ROWS`] does. Scans, leases and due timers have
 //! no weight, because an entry that has spent its work budget defers them to the next one.
@@ -34,7 +34,7 @@ const REQUIRE_ROWS: u64 = 4;
 /// The rows touched to find a range of leases, and to split the stored ranges at both of its ends.
 const RANGE_ROWS: u64 = 16;
 
-pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
+pub(crate) fn of_batch(messages: usize, attributes: u32) -> u64 {
     let ids = if attributes & IDENTIFIED == 0 {
         0
     } else {
@@ -47,7 +47,7 @@ pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
 /// Estimates the rows touched to settle a range of messages. Acknowledging the range touches one
 /// row in an unordered subscription, but up to one row per message in order `key`. The order is
 /// unknown here, so the estimate lies in between. Requeuing is always charged per message.
-pub(crate) fn range(range: &SettleRange) -> u64 {
+pub(crate) fn of_settle_range(range: &SettleRange) -> u64 {
     let count = u64::from(range.count);
     let each = match Outcome::try_from(range.outcome) {
         Ok(Outcome::Ack | Outcome::Extend) => rows_per_message(false) / 2,
@@ -56,12 +56,16 @@ pub(crate) fn range(range: &SettleRange) -> u64 {
     RANGE_ROWS + count * each
 }
 
-pub(crate) fn transaction(command: &Transact) -> u64 {
-    let settles: u64 = command.settle.iter().map(|lease| range(&lease.range)).sum();
+pub(crate) fn of_transaction(command: &Transact) -> u64 {
+    let settles: u64 = command
+        .settle
+        .iter()
+        .map(|lease| of_settle_range(&lease.range))
+        .sum();
     let publishes: u64 = command
         .publish
         .iter()
-        .map(|publish| batch(publish.lengths.len(), publish.attributes))
+        .map(|publish| of_batch(publish.lengths.len(), publish.attributes))
         .sum();
     let taken = (command.cancel.len() + command.take_parked.len()) as u64 * SMALL;
     // Routing gets a flat cost estimate, because the number of queues that it reaches depends on
@@ -84,7 +88,7 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         + command.require.len() as u64 * REQUIRE_ROWS
 }
 
-pub(crate) fn append(command: &crate::command::Append) -> u64 {
+pub(crate) fn of_append(command: &crate::command::Append) -> u64 {
     2 * BATCH_ROWS
         * command
             .lengths
@@ -92,12 +96,13 @@ pub(crate) fn append(command: &crate::command::Append) -> u64 {
             .div_ceil(crate::limits::CHUNK_MESSAGES_WITH_ROWS_MAX) as u64
 }
 
-pub(crate) fn relay(command: &Relay) -> u64 {
+pub(crate) fn of_relay(command: &Relay) -> u64 {
     let messages: u64 = command
         .parcels
         .iter()
         .map(|one| {
-            batch(one.lengths.len(), one.attributes) + one.address.as_ref().map_or(0, |_| RUN_ROWS)
+            of_batch(one.lengths.len(), one.attributes)
+                + one.address.as_ref().map_or(0, |_| RUN_ROWS)
         })
         .sum();
     // Applying a relayed queue definition touches each subscription that it lists, so its encoded

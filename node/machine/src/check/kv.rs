@@ -61,7 +61,7 @@ pub(super) fn check(
             {
                 let done: Transacted = row::decode(&key, done).map_err(failed)?;
                 ensure(
-                    receipts::stored(store, id, seq).map_err(failed)? == Some(done),
+                    receipts::read_stored(store, id, seq).map_err(failed)? == Some(done),
                     || {
                         format!(
                             "the receipt for transaction {seq} of producer {id} is misplaced or duplicated"

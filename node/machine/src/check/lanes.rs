@@ -15,7 +15,7 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
     if sub.is_keyed() {
         for run in runs {
             for (position, lane) in
-                lanes::of(store, id.queue, run.first, run.end()).map_err(failed)?
+                lanes::lanes_in_range(store, id.queue, run.first, run.end()).map_err(failed)?
             {
                 let left = matches!(run.state, State::Delayed { .. } | State::Parked);
                 if lane != 0 && !left {

@@ -40,7 +40,7 @@ pub(super) fn check(
     let mut sums = [0; 3];
     for (place, value) in chunks {
         let chunk = Chunk::decode(&place, value).map_err(failed)?;
-        let info = log::info(store, id, &chunk).map_err(failed)?;
+        let info = log::read_chunk_info(store, id, &chunk).map_err(failed)?;
         let [kept, dirty, replaced] = log::size::size_contributions(queue, &chunk, &info);
         sums = [sums[0] + kept, sums[1] + dirty, sums[2] + replaced];
         *counted.entry(info.transaction).or_default() += 1;

@@ -1,5 +1,5 @@
-//! Invariant checks for outboxes: their counters and timers, and the bodies that are pinned or
-//! shared.
+//! Invariant checks for the counters and timers of outboxes, and for the reference counts of
+//! message bodies.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             let of: Unsent = row::decode(&key, value).map_err(failed)?;
             let count = of.count() as u64;
             let bytes = of.bytes(of.count());
-            let (queue, first) = of.body();
+            let (queue, first) = of.body_key();
             let body = store.get(&key::body(queue, first)).map_err(failed)?;
             let body = body
                 .map(|body| shared::with_shared_body(store, queue, first, body))
@@ -45,7 +45,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             let inbound = if of.is_inbound() { count } else { 0 };
             *sum = (sum.0 + count, sum.1 + bytes, sum.2 + inbound);
             messages += count;
-            *pins.entry(of.body()).or_default() += 1;
+            *pins.entry(of.body_key()).or_default() += 1;
         }
         ensure(messages > 0 && messages == outbox.messages, || {
             format!("{outbox:?} has {messages} copies")

@@ -1,5 +1,4 @@
-//! Invariant checks for retention: enforcement progress, and the index of the latest message per
-//! key.
+//! Checks how far retention has been enforced, and checks the index of the latest message per key.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +72,7 @@ fn check_chunks_against_retention(
         })?;
         let size = queue.log.and_then(|log| log.size);
         let info = size
-            .map(|_| crate::log::info(store, id, chunk))
+            .map(|_| crate::log::read_chunk_info(store, id, chunk))
             .transpose()
             .map_err(failed)?;
         // For a log queue, only the total size is stored, not the size that follows each chunk. So

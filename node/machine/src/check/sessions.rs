@@ -62,7 +62,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         if let Some(its) = view.sub_by_seat(seat) {
             *attached.entry(its).or_insert(0) += 1;
         }
-        let runs = runs::held(store, sub, id, 0, u64::MAX).map_err(failed)?;
+        let runs = runs::held_by(store, sub, id, 0, u64::MAX).map_err(failed)?;
         let held: u64 = runs.iter().map(|run| run.count).sum();
         let may_be_swept = sweeps_early && row_exists(store, &key::consumer_teardown(seat))?;
         ensure(

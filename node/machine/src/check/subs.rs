@@ -62,7 +62,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     let ready = runs
         .iter()
         .filter(|run| matches!(run.state, State::Ready | State::Waiting));
-    let bodies = ready.map(|run| body_sizes::total(store, id.queue, run.first, run.end()));
+    let bodies = ready.map(|run| body_sizes::sum_range(store, id.queue, run.first, run.end()));
     let bodies = bodies.sum::<Result<u64, _>>().map_err(failed)?;
     ensure(bodies == sub.ready_body_bytes, || {
         format!("{id:?}: {sub:?} has {bodies} bytes of ready bodies")

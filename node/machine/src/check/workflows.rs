@@ -78,13 +78,13 @@ fn check_journals(
         let id = RunId { queue, position };
         let header: Journal = row::decode(&place, value).map_err(failed)?;
         let is_open = is_unfinished(store, view, sub_of(queue), position)?;
-        ensure(is_open == header.finished().is_none(), || {
+        ensure(is_open == header.final_state().is_none(), || {
             format!("{header:?} does not match the state of its message")
         })?;
         stored_bytes += header.stored_bytes;
         rows += check_journal_entries(store, id, &header)?;
         if !is_open && !header.is_expired {
-            *kept.of(header.ending()) += 1;
+            *kept.counter_for(header.ending()) += 1;
             index.insert(end::finished_run_key(id, &header).to_vec());
             ids.insert((
                 key::finished_id(queue, id_of(&header.id)).to_vec(),

@@ -79,7 +79,7 @@ impl LogSettings {
     /// Converts a log's settings to a queue's retention policy. The result always sets a limit,
     /// because a queue without a limit deletes messages as soon as no subscription needs them.
     /// Subscriptions of the log still get every message.
-    pub(crate) fn retain(&self) -> Retain {
+    pub(crate) fn retention_policy(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX {
             0
         } else {

@@ -76,7 +76,7 @@ operations! {
         validate: validate::check_publish(c),
         precheck: precheck::check_publish(store, c),
         apply: ops::publish(tx, c),
-        weight: weight::batch(c.lengths.len(), c.attributes),
+        weight: weight::of_batch(c.lengths.len(), c.attributes),
         audit: None,
         access: Access::Messages(c),
     }
@@ -116,7 +116,7 @@ operations! {
         validate: validate::check_settle(c),
         precheck: Ok(()),
         apply: ops::settle(tx, &c),
-        weight: c.ranges.iter().map(weight::range).sum(),
+        weight: c.ranges.iter().map(weight::of_settle_range).sum(),
         audit: None,
         access: Access::Session,
     }
@@ -234,7 +234,7 @@ operations! {
         validate: validate::check_transact(c),
         precheck: precheck::check_transact(store, c),
         apply: ops::transact(tx, &c),
-        weight: weight::transaction(c),
+        weight: weight::of_transaction(c),
         audit: acts::schedule_event(c).or_else(|| acts::workflow_run_event(c)),
         access: Access::Transaction(c),
     }
@@ -415,7 +415,7 @@ operations! {
         validate: validate::check_relay(c),
         precheck: Ok(()),
         apply: ops::relay(tx, &c),
-        weight: weight::relay(c),
+        weight: weight::of_relay(c),
         audit: None,
         access: Access::ClusterAdmin,
     }
@@ -455,7 +455,7 @@ operations! {
         validate: validate::check_append(c),
         precheck: Ok(()),
         apply: ops::append_batch(tx, &c),
-        weight: weight::append(c),
+        weight: weight::of_append(c),
         audit: None,
         access: Access::Queue(Permission::Publish, &c.queue),
     }

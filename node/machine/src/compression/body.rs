@@ -47,7 +47,7 @@ impl Body {
 
     /// Returns a range of the uncompressed bytes. This is a slice of the row if the row is plain,
     /// and a new buffer otherwise.
-    pub(crate) fn plain(&self, range: Range<usize>) -> Result<Bytes, StoreError> {
+    pub(crate) fn read_plain(&self, range: Range<usize>) -> Result<Bytes, StoreError> {
         self.read(range, |offset, block| {
             let mut last = self.last.borrow_mut();
             let known = last.take().filter(|(at, _)| *at == offset);
@@ -56,8 +56,8 @@ impl Body {
         })
     }
 
-    /// Returns a range of the uncompressed bytes like [`Self::plain`], but uses the store's cache
-    /// of decompressed blocks. For readers that fetch one message per call.
+    /// Returns a range of the uncompressed bytes like [`Self::read_plain`], but uses the store's
+    /// cache of decompressed blocks. For readers that fetch one message per call.
     pub(crate) fn plain_cached(
         &self,
         store: &impl Read,

@@ -59,7 +59,9 @@ pub fn compress(
     lengths: &[u32],
     plain: &[u8],
 ) -> Option<Bytes> {
-    if plain.len() < policy.batch_bytes_min || total(lengths) != plain.len() || is_compressed(plain)
+    if plain.len() < policy.batch_bytes_min
+        || sum_lengths(lengths) != plain.len()
+        || is_compressed(plain)
     {
         return None;
     }
@@ -76,7 +78,7 @@ pub fn compress(
         while !lengths.is_empty() {
             let some = lengths.split_off(..messages_in_next_block(lengths, policy.block_bytes))?;
             let messages = rest
-                .split_off(..total(some))
+                .split_off(..sum_lengths(some))
                 .filter(|bytes| !bytes.is_empty())?;
             let data_bytes = writer.compress(messages)?;
             writer.finish(some, messages, data_bytes, &mut out)?;
@@ -99,7 +101,7 @@ fn messages_in_next_block(lengths: &[u32], block_bytes: usize) -> usize {
 }
 
 /// The sum of message lengths, in bytes.
-pub(crate) fn total(lengths: &[u32]) -> usize {
+pub(crate) fn sum_lengths(lengths: &[u32]) -> usize {
     lengths.iter().map(|length| *length as usize).sum()
 }
 
@@ -181,7 +183,7 @@ pub fn decompress(stored: &Bytes) -> Result<Bytes, StoreError> {
     if all.is_empty() && !stored.is_empty() {
         Err(damaged_block_error())
     } else {
-        Body::new(stored.clone()).plain(all)
+        Body::new(stored.clone()).read_plain(all)
     }
 }
 
@@ -194,8 +196,8 @@ pub(crate) fn slice(
     if some.len() == lengths.len() {
         return Ok(stored.clone());
     }
-    let from = total(&lengths[..some.start]);
-    let bytes = from..from + total(&lengths[some.clone()]);
+    let from = sum_lengths(&lengths[..some.start]);
+    let bytes = from..from + sum_lengths(&lengths[some.clone()]);
     let mut count = 0;
     let mut at = 0;
     let mut begin = None;
@@ -210,5 +212,5 @@ pub(crate) fn slice(
             return Ok(stored.slice(begin..at));
         }
     }
-    Body::new(stored.clone()).plain(bytes)
+    Body::new(stored.clone()).read_plain(bytes)
 }

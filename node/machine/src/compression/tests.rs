@@ -41,9 +41,9 @@ fn every_range_of_a_compressed_batch_reads_back_unchanged() {
         let body = Body::new(stored.clone());
         let mut still_compressed = 0;
         for (from, to) in (0..=24).flat_map(|to| (0..=to).map(move |from| (from, to))) {
-            let bytes = total(&lengths[..from])..total(&lengths[..to]);
+            let bytes = sum_lengths(&lengths[..from])..sum_lengths(&lengths[..to]);
             assert_eq!(
-                body.plain(bytes.clone()).expect("it is intact"),
+                body.read_plain(bytes.clone()).expect("it is intact"),
                 plain[bytes.clone()]
             );
             let part = slice(&lengths, &stored, from..to).expect("it is intact");
@@ -86,7 +86,7 @@ fn flipping_any_bit_of_a_block_never_yields_different_messages() {
         for bit in 8 * block::MAGIC.len()..8 * stored.len() {
             let mut damaged = stored.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            match Body::new(damaged.into()).plain(0..plain.len()) {
+            match Body::new(damaged.into()).read_plain(0..plain.len()) {
                 Ok(read) => assert_eq!(read, plain, "bit {bit}"),
                 Err(_) => detected += 1,
             }
@@ -149,10 +149,10 @@ fn reading_one_message_decompresses_only_its_block() {
     let mut damaged = stored.to_vec();
     damaged[16] ^= 1;
     let body = Body::new(damaged.into());
-    let last = total(&lengths[..2999])..plain.len();
+    let last = sum_lengths(&lengths[..2999])..plain.len();
     assert_eq!(
-        body.plain(last.clone()).expect("its block is intact"),
+        body.read_plain(last.clone()).expect("its block is intact"),
         plain[last]
     );
-    assert!(body.plain(0..total(&lengths[..2])).is_err());
+    assert!(body.read_plain(0..sum_lengths(&lengths[..2])).is_err());
 }

@@ -20,7 +20,7 @@ fn read_counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, S
 }
 
 /// The number of bindings under a key prefix. Reads the counter row, or else counts their rows.
-pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreError> {
+pub(crate) fn count_bindings<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreError> {
     read_counter(tx, prefix)?.map_or_else(
         || Ok(rows_under(&tx.rows, prefix, BINDINGS_MAX)?.len() as u64),
         Ok,

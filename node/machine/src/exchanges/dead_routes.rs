@@ -28,11 +28,11 @@ impl DeadRoutes {
         copy: &Message,
     ) -> Result<Self, Stop> {
         let mut walk = Walk::of_dead_letter(tx, namespace);
-        let working = walk.targets(tx, copy)?;
+        let working = walk.find_targets(tx, copy)?;
         let mut stopped = Vec::new();
         if tx.version >= OUTBOXES && walk.has_skipped_unpermitted_binding() {
             walk = Walk::of_dead_letter(tx, namespace).ignoring_owners();
-            let all = walk.targets(tx, copy)?;
+            let all = walk.find_targets(tx, copy)?;
             let others = all.iter().filter(|one| working.binary_search(one).is_err());
             stopped.extend(others.map(|(queue, _)| queue.clone()));
         }

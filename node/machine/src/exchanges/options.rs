@@ -12,7 +12,10 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<Option<Options>, StoreError> {
+pub(crate) fn read_options<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+) -> Result<Option<Options>, StoreError> {
     if tx.queue(id)?.has_options {
         row::get(&tx.rows, &key::options(id))
     } else {
@@ -21,7 +24,7 @@ pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<Option<Opt
 }
 
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
-    let Some(row) = of(tx, id)? else {
+    let Some(row) = read_options(tx, id)? else {
         return Ok(());
     };
     tx.rows
@@ -41,7 +44,7 @@ impl Adapter {
     pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<Self, StoreError> {
         Ok(Self {
             settings: tx.queue(id)?.settings,
-            options: of(tx, id)?.unwrap_or_default().options,
+            options: read_options(tx, id)?.unwrap_or_default().options,
             has_topic_levels: tx.version >= JOINS,
         })
     }

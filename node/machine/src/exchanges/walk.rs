@@ -86,13 +86,13 @@ impl<'m> Walk<'m> {
     }
 
     /// The headers that decide where a dead letter goes. Call this after
-    /// [`targets`](Self::targets).
+    /// [`find_targets`](Self::find_targets).
     pub(super) fn into_headers(self) -> BTreeSet<String> {
         self.headers
     }
 
     /// Routes a message, and returns the queues that it reaches.
-    pub(crate) fn targets<S: Store>(
+    pub(crate) fn find_targets<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
         message: &'m Message,
@@ -153,7 +153,7 @@ impl<'m> Walk<'m> {
     }
 
     /// The delay for a message that was published to a delaying exchange, if any. Call this after
-    /// [`targets`](Self::targets).
+    /// [`find_targets`](Self::find_targets).
     pub(crate) fn delay_ms(&self, message: &Message) -> Option<u64> {
         if self.delaying.is_empty()
             || message.deliver_at_ms != 0

@@ -3,18 +3,20 @@
 //! One cursor indexes messages by key, and marks the previous message of each key as removed. A
 //! second cursor follows it and marks tombstones as removed. Once half of a chunk is marked, the
 //! chunk is replaced by one chunk for each range of unmarked messages, which keep their positions.
-//! Compaction waits for open transactions, and for every subscription's cursor. A message that a
-//! subscription has not finished can be marked but not deleted: the subscription still delivers it,
-//! and its chunk stays. Retention does not delete an unindexed chunk while an older chunk is still
-//! stored. Otherwise a replaced message in the older chunk would never be marked, and could outlive
-//! its replacement.
+//!
+//! Compaction does not go past an open transaction, or past any subscription's cursor. A message
+//! that a subscription has not finished can be marked but not deleted: the subscription still
+//! delivers it, and its chunk stays.
+//!
+//! Retention does not delete an unindexed chunk while an older chunk is still stored. Otherwise a
+//! replaced message in the older chunk would never be marked, and could outlive its replacement.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
-use super::{Hidden, info, size, split, state};
+use super::{Hidden, read_chunk_info, size, split, state};
 use crate::command::Compaction;
 use crate::limits::{
     COPIES_RESERVE_BYTES, PUBLISH_BYTES_MAX, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS,
@@ -65,7 +67,7 @@ pub(crate) fn schedule<S: Store>(
 }
 
 /// Runs one step of log compaction for the queue whose compaction timer is due.
-pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
+pub(crate) fn compact_step<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let id = Fields::of(timer).queue()?;
     tx.rows.delete(&Key::read(timer)?)?;
     let Some(log) = tx
@@ -197,7 +199,7 @@ pub(crate) fn must_index<S: Store>(
         .is_some_and(|log| log.has_unindexed_below(chunk.end()));
     Ok(is_dirty
         && tx.version >= JOINS
-        && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
+        && chunk::first_from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
 /// Resumes compaction of a chunk. While a subscription or a pending dead letter needs a chunk,
@@ -213,7 +215,7 @@ pub(crate) fn resume<S: Store>(
     let Some(log) = tx.queue(id)?.log.filter(|log| chunk.first < log.indexed_to) else {
         return Ok(());
     };
-    let mut info = info(&tx.rows, id, chunk)?;
+    let mut info = read_chunk_info(&tx.rows, id, chunk)?;
     if size::count_legacy_replaced_bytes(tx.queue(id)?, chunk, &mut info) {
         tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
     }
@@ -264,7 +266,7 @@ pub(crate) fn copy_allowance<S: Store>(
     // `replaced_bytes` omits chunks that are outside the retention limits, so measure this chunk
     // too.
     let own = match chunk::at(&tx.rows, id, first)? {
-        Some(chunk) => size::removed_bytes(&chunk, &info(&tx.rows, id, &chunk)?),
+        Some(chunk) => size::removed_bytes(&chunk, &read_chunk_info(&tx.rows, id, &chunk)?),
         None => 0,
     };
     Ok(COPIES_RESERVE_BYTES + size.map_or(0, |size| size.replaced_bytes).max(own))
@@ -320,7 +322,7 @@ fn purge_next_tombstones<S: Store>(
     let Some(chunk) = next.filter(|it| it.end() <= log.indexed_to) else {
         return Ok(Progress::Idle);
     };
-    let info = info(&tx.rows, id, &chunk)?;
+    let info = read_chunk_info(&tx.rows, id, &chunk)?;
     if info.has_tombstones {
         if is_last_chunk(tx, id, &chunk)? {
             return Ok(Progress::Idle);
@@ -407,11 +409,11 @@ fn mark_removed<S: Store>(
             .push(position);
     }
     for (first, (chunk, positions)) in by_chunk {
-        let mut info = info(&tx.rows, id, &chunk)?;
+        let mut info = read_chunk_info(&tx.rows, id, &chunk)?;
         size::subtract(tx.queue(id)?, &chunk, &info);
         positions
             .into_iter()
-            .for_each(|position| info.remove(position - first));
+            .for_each(|position| info.mark_removed(position - first));
         size::add(tx.queue(id)?, &chunk, &info);
         size::count_legacy_replaced_bytes(tx.queue(id)?, &chunk, &mut info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
@@ -454,7 +456,7 @@ fn rewrite_sparse_chunk<S: Store>(
         return Ok(Progress::Idle);
     };
     let chunk = chunk::containing(&tx.rows, id, key::last_u64(&place)?)?;
-    let info = info(&tx.rows, id, &chunk)?;
+    let info = read_chunk_info(&tx.rows, id, &chunk)?;
     let is_empty = info.removed_count() == chunk.count();
     // Do not rewrite the chunk while pending dead letters or other copies may refer to its body.
     let is_referenced = !tx.unsent.is_empty()

@@ -1,8 +1,8 @@
 //! Maintains a log queue's metadata for each chunk: event times, transactions, and compacted
 //! messages.
 //!
-//! Readers and subscriptions stop at the first message of an open transaction, and skip what is
-//! [`Hidden`].
+//! Readers and subscriptions stop at the first message of an open transaction, and skip the
+//! messages that were compacted away or aborted ([`Hidden`]).
 
 pub(crate) mod compact;
 pub(crate) mod size;
@@ -38,7 +38,11 @@ pub(crate) fn state<'t, S: Store>(
 }
 
 /// Reads a chunk's log metadata, which must exist.
-pub(crate) fn info(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<LogChunk, StoreError> {
+pub(crate) fn read_chunk_info(
+    rows: &impl Read,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<LogChunk, StoreError> {
     row::get(rows, &key::log_row(id, LogRow::Chunk, chunk.first))?.ok_or_else(|| {
         StoreError(format!(
             "the message block at {} has no log record",
@@ -68,7 +72,7 @@ impl Hidden {
         if !is_log {
             return Ok(Self::default());
         }
-        let info = info(rows, id, chunk)?;
+        let info = read_chunk_info(rows, id, chunk)?;
         let is_aborted = info.transaction != 0
             && rows
                 .get(&key::log_row(id, LogRow::Aborted, info.transaction))?
@@ -147,7 +151,7 @@ pub(crate) fn remove_chunk_rows<S: Store>(
     if tx.loaded_queue(id).is_none_or(|queue| queue.log.is_none()) {
         return Ok(());
     }
-    let info = info(&tx.rows, id, chunk)?;
+    let info = read_chunk_info(&tx.rows, id, chunk)?;
     size::subtract(tx.queue(id)?, chunk, &info);
     tx.rows
         .delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;

@@ -1,10 +1,10 @@
-//! Measures a log as Kafka does: compressed, and without what compaction has removed. Since version
-//! 7.
+//! Measures a log's size as Kafka does. The size counts compressed bytes, and leaves out the
+//! messages that compaction has removed. Since version 7.
 //!
 //! Each chunk stores its compression ratio as a fixed-point weight per uncompressed byte. When
 //! compaction splits a chunk, the sizes of the pieces therefore add up exactly.
 
-use super::{info, state};
+use super::{read_chunk_info, state};
 use crate::ops::log_settings;
 use crate::store::{Read as _, Store, StoreError};
 use crate::tables::chunk::Chunk;
@@ -44,9 +44,10 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
-/// Schedules ticks to start measuring every log's size with [`configure`]. This cannot wait for a
-/// log's next append, which might never happen: a full quota refuses appends.
-pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+/// If the shard has logs, writes a marker that makes later ticks call [`start_measuring_logs`].
+/// Called on the upgrade to version 7. Measuring cannot wait for each log's next append, because a
+/// namespace at its byte quota refuses appends.
+pub(crate) fn schedule_measuring_logs<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let logs = key::all(Table::Log);
     if tx.rows.first(&logs, &logs.end())?.is_some() {
         tx.rows.put(&key::unmeasured_logs(), bytes::Bytes::new())?;
@@ -146,7 +147,7 @@ pub(crate) fn chunk_info_if_measured<S: Store>(
     tx.queue(id)?
         .log
         .and_then(|log| log.size)
-        .map(|_| info(&tx.rows, id, chunk))
+        .map(|_| read_chunk_info(&tx.rows, id, chunk))
         .transpose()
 }
 

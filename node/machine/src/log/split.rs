@@ -53,7 +53,7 @@ pub(super) fn split<S: Store>(
     for stretch in kept.chunk_by(|one, next| one + 1 == *next) {
         let first = stretch[0];
         let end = first + stretch.len() as u64;
-        let bytes = Bytes::copy_from_slice(&chunk.stretch(&body, first, end)?);
+        let bytes = Bytes::copy_from_slice(&chunk.encoded_messages(&body, first, end)?);
         let lengths = Vec::from_iter(stretch.iter().map(|at| chunk.bytes(*at, at + 1) as u32));
         let columns = columns_for_range(chunk, first..end);
         let row = Chunk::encode(

@@ -51,7 +51,7 @@ pub(crate) use queues::seek::{purge, seek};
 pub(crate) use queues::sub_options::set_sub_options;
 pub(crate) use queues::update_queue::update_queue;
 pub(crate) use queues::update_sub::{pause, update_sub};
-pub(crate) use routing::fan_out::backlog;
+pub(crate) use routing::fan_out::read_backlog;
 pub(crate) use routing::forward::forward;
 pub(crate) use tick::tick;
 pub(crate) use transact::transact;

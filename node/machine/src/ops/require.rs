@@ -102,7 +102,7 @@ fn first_not_held<S: Store>(
     let first = leases.first_position;
     let mut at = leases.first_position;
     let end = first.saturating_add(leases.count.into());
-    for run in runs::held(&tx.rows, sub, consumer, first, end)? {
+    for run in runs::held_by(&tx.rows, sub, consumer, first, end)? {
         let State::Leased { first_token, .. } = run.state else {
             continue;
         };

@@ -2,9 +2,9 @@
 //! retention, continues background jobs, and removes idle producer sessions and deleted queues.
 //!
 //! A tick processes due deadlines in key order, within [`TICK_ROWS`]. If a deadline covers many
-//! messages, the tick handles the first ones and leaves the deadline due, and the leader proposes
-//! another tick immediately. Messages of one subscription that are due at the same time are thus
-//! processed in position order, and a due message keeps its state until it is processed.
+//! messages, the tick handles the first ones and leaves the deadline due. The leader then proposes
+//! another tick immediately. So if several messages of a subscription are due at the same time,
+//! they are processed in position order. A due message keeps its state until it is processed.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_simpoint::{Bug, local_clock_ms, planted};
@@ -128,7 +128,7 @@ impl Part {
     }
 
     /// Describes a timer's work that concerns only the object `id`, and no queue or messages.
-    fn single(id: u64) -> Self {
+    fn of_object(id: u64) -> Self {
         Self {
             queue: 0,
             sub: 0,
@@ -175,19 +175,20 @@ fn process_deadline<S: Store>(
             let (id, outbox) = key::of_deadline_outbox(row)?;
             tx.rows.remove(&Key::read(row)?, value)?;
             tx.due_outboxes.push(outbox);
-            Ok(Some(Part::single(id)))
+            Ok(Some(Part::of_object(id)))
         }
         Some(Due::Status) => {
-            status::remove(tx, &key::row_of_deadline(row)?).map(|()| Some(Part::single(0)))
+            status::remove(tx, &key::row_of_deadline(row)?).map(|()| Some(Part::of_object(0)))
         }
         Some(Due::Refill) => {
             limits::refill(tx, row).map(|(sub, tenant)| Some(Part::of_sub(sub, tenant, tenant + 1)))
         }
-        Some(Due::Compaction) => crate::log::compact::run(tx, row).map(|()| Some(Part::single(0))),
-        Some(Due::Appender) => {
-            super::produce::log_append::expire(tx, row).map(|()| Some(Part::single(0)))
+        Some(Due::Compaction) => {
+            crate::log::compact::compact_step(tx, row).map(|()| Some(Part::of_object(0)))
         }
-        Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
+        Some(Due::Appender) => super::produce::log_append::expire_idle_producer(tx, row)
+            .map(|()| Some(Part::of_object(0))),
+        Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::of_object(0))),
         Some(Due::Join) => super::joins::time_out(tx, row).map(|()| Some(Part::REPORTED)),
         Some(Due::Runs) => workflows::end::expire(tx, row).map(|()| Some(Part::REPORTED)),
         Some(Due::Cut) => handle_partitioning_timer(tx, row),
@@ -217,7 +218,7 @@ fn handle_partitioning_timer<S: Store>(
     super::partitioned::cut::release_if_drained(tx, queue)?;
     Ok(Some(Part {
         queue: queue.queue,
-        ..Part::single(0)
+        ..Part::of_object(0)
     }))
 }
 
@@ -235,7 +236,7 @@ fn range_of_deadline<S: Store>(
     let run = runs::get(&tx.rows, sub, first)?;
     let run =
         run.ok_or_else(|| StoreError(format!("{sub:?} has a timer for unknown message {first}")))?;
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(Some((sub, run)))
 }
 
@@ -299,7 +300,8 @@ fn end_backoff<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>,
     };
     let part = runs::take(tx, sub, &run, run.first, to)?;
     if keyed {
-        for (position, lane) in lanes::of(&tx.rows, sub.queue, part.first, part.end())? {
+        for (position, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, part.first, part.end())?
+        {
             let single = part.part(position, position + 1);
             match lane {
                 0 => runs::place(
@@ -373,7 +375,7 @@ fn expire_messages<S: Store>(
             queue,
             sub: tx.queue(queue)?.subs[at],
         };
-        tx.touch(sub);
+        tx.mark_for_assignment(sub);
         expire::expire(tx, sub, from, to)?;
     }
     chunks::release(tx, queue, from, to)?;
@@ -400,11 +402,11 @@ fn expire_producer_if_idle<S: Store>(
     let idle_at_ms = producer.used_at_ms.saturating_add(producer.ttl_ms);
     if idle_at_ms <= now_ms {
         remove_producer(tx, id)?;
-        return Ok(Some(Part::single(id)));
+        return Ok(Some(Part::of_object(id)));
     }
     producer.idle_check_ms = idle_at_ms;
     tx.rows.delete(&Key::read(row)?)?;
     tx.rows
         .insert(&key::deadline_producer(idle_at_ms, id), Bytes::new())?;
-    Ok(Some(Part::single(id)))
+    Ok(Some(Part::of_object(id)))
 }

@@ -3,8 +3,8 @@
 //! The parts are applied in sequence, preconditions first; a rejected part rolls back the earlier
 //! ones. Within a producer session a transaction is applied at most once, and its receipt is kept
 //! until the producer acknowledges it. A session's transactions are independent, so their sequence
-//! numbers may have gaps. Reopening the session fences those in flight: one that has no receipt by
-//! then never gets one.
+//! numbers may have gaps. Reopening the session fences the transactions that are in flight. If a
+//! transaction has not committed by then, it never will.
 
 use std::collections::BTreeMap;
 
@@ -104,8 +104,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             bounds.check_rows(tx)?;
         }
         // Repeat the KV deletions of the fan-ins and events that this transaction also changes. The
-        // first deletion skipped any that were incomplete, and the transaction may have completed
-        // them since.
+        // first attempt skipped the incomplete fan-ins and events, and the transaction may have
+        // completed them since.
         for put in command
             .put
             .iter()
@@ -235,7 +235,7 @@ fn settle_all<S: Store>(
                 }
                 report => {
                     if let Some(Report { value, .. }) = report {
-                        outcomes::report(tx, *sub, range.first, || {
+                        outcomes::store_report(tx, *sub, range.first, || {
                             outcomes::Report::Result(value.clone())
                         })?;
                     }
@@ -261,7 +261,7 @@ fn settle_all<S: Store>(
                 }
                 None => {}
             }
-            tx.touch(*sub);
+            tx.mark_for_assignment(*sub);
             bounds.check_rows(tx)?;
         }
     }
@@ -279,7 +279,7 @@ fn fail_step<S: Store>(
     error: &[u8],
 ) -> Result<Vec<NotSettled>, StoreError> {
     let error = String::from_utf8_lossy(error).into_owned();
-    let is_awaited = outcomes::report(tx, sub, range.first, || {
+    let is_awaited = outcomes::store_report(tx, sub, range.first, || {
         outcomes::Report::Failure(error.clone())
     })?;
     let range = Range {
@@ -321,7 +321,7 @@ fn take_parked<S: Store>(
         }
         .into());
     }
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(())
 }
 
@@ -392,7 +392,7 @@ fn publish_by_subject<S: Store>(
         .any(|(_, some)| some.len() < messages.lengths.len());
     let offsets = messages.offsets();
     let plain = if is_divided {
-        Some(messages.plain(tx)?)
+        Some(messages.uncompressed_bytes(tx)?)
     } else {
         None
     };

@@ -37,7 +37,7 @@ pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u
     let mut found = BTreeMap::new();
     for all in [key::namespace_name(plain), key::placement(plain)]
         .into_iter()
-        .filter_map(|it| it.then("@"))
+        .filter_map(|it| it.with_suffix("@"))
     {
         let mut from = all.clone();
         while let Some((place, value)) = store.first(&from, &all.end())? {

@@ -36,7 +36,7 @@ pub fn differences(
         "filter",
         row::get::<Filter>(store, &key::filter(id))?.as_ref() != filter::check(wanted)?,
     ));
-    all.push(("forward", forward::of(store, id)? != *rules));
+    all.push(("forward", forward::read_rules(store, id)? != *rules));
     if let Some(own) = own.map(settings::resolve_queue).transpose()? {
         let own = own.with_omitted_from(&queue.settings);
         all.extend(differing!(queue.settings, own;

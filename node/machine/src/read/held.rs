@@ -42,7 +42,7 @@ pub fn held(store: &impl Read, consumer: u64) -> Result<Held, StoreError> {
     let Some(sub) = current_sub(store, &row)? else {
         return Ok(Held::default());
     };
-    let runs = runs::held(store, sub, consumer, 0, u64::MAX)?;
+    let runs = runs::held_by(store, sub, consumer, 0, u64::MAX)?;
     let leases = runs
         .iter()
         .filter_map(|run| run.lease(sub))

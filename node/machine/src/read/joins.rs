@@ -37,7 +37,7 @@ fn partitions_in_this_shard(
 ) -> Result<BTreeMap<u32, u32>, ReadError> {
     let plain = Name::or_default("namespace", partitions::split(namespace).0)?;
     let mut found = BTreeMap::from_iter(lookup::find_namespace(store, plain)?.map(|id| (0, id)));
-    let Some(all) = key::namespace_name(plain).then("@") else {
+    let Some(all) = key::namespace_name(plain).with_suffix("@") else {
         return Ok(found);
     };
     let mut from = all.clone();
@@ -339,9 +339,9 @@ fn fan_in_obstacle(key: &str, record: &Record) -> Option<Obstacle> {
     let children = record.open_children()?;
     Some(Obstacle::FanIn {
         name: key.strip_prefix(FAN_IN_PREFIX)?.into(),
-        done: children.done(),
+        done: children.done_count(),
         of: children.of,
-        missing: children.missing(),
+        missing: children.first_missing_indexes(),
         until_ms: record.due_ms(),
     })
 }

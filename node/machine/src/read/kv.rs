@@ -59,19 +59,21 @@ pub fn kv_keys(
     } as usize;
     let keys = key::kv_all(namespace);
     let fits = Some(prefix).filter(|prefix| prefix.len() <= KV_KEY_BYTES_MAX);
-    let all = fits.and_then(|prefix| keys.then(prefix)).ok_or_else(|| {
-        let found = prefix.len() as u64;
-        let limit = KV_KEY_BYTES_MAX as u64;
-        let problem = Problem::Over {
-            found,
-            limit,
-            unit: "bytes",
-        };
-        Refusal::Invalid {
-            field: "prefix",
-            problem,
-        }
-    })?;
+    let all = fits
+        .and_then(|prefix| keys.with_suffix(prefix))
+        .ok_or_else(|| {
+            let found = prefix.len() as u64;
+            let limit = KV_KEY_BYTES_MAX as u64;
+            let problem = Problem::Over {
+                found,
+                limit,
+                unit: "bytes",
+            };
+            Refusal::Invalid {
+                field: "prefix",
+                problem,
+            }
+        })?;
     let end = all.end();
     let mut from = all;
     let next = rows::key_after(&keys, after, KV_KEY_BYTES_MAX)?;
@@ -112,12 +114,12 @@ pub(crate) fn disposable_keys(
 ) -> Result<Vec<String>, StoreError> {
     let keys = key::kv_all(namespace);
     let mut found = Vec::new();
-    if let Some(key) = keys.then(SCHEMA_STATE_KEY)
+    if let Some(key) = keys.with_suffix(SCHEMA_STATE_KEY)
         && store.get(&key)?.is_some()
     {
         found.push(SCHEMA_STATE_KEY.into());
     }
-    let Some(mut from) = keys.then(REFUSED_TOPIC_PREFIX) else {
+    let Some(mut from) = keys.with_suffix(REFUSED_TOPIC_PREFIX) else {
         return Ok(found);
     };
     let end = from.end();

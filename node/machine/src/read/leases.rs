@@ -45,7 +45,7 @@ pub fn lease_part(
     while at < end {
         let chunk = match next.take() {
             Some(chunk) => chunk,
-            None => match chunk::from(store, id, at)? {
+            None => match chunk::first_from(store, id, at)? {
                 Some(chunk) if chunk.first < end => chunk,
                 _ => break,
             },

@@ -124,7 +124,7 @@ pub fn logs(
     namespace: &str,
     after: &str,
 ) -> Result<(Vec<LogInfo>, bool), ReadError> {
-    super::queues::page(store, namespace, after, PAGE_MAX, |id, name| {
+    super::queues::read_page(store, namespace, after, PAGE_MAX, |id, name| {
         read_log_info(store, id, name)
     })
 }
@@ -157,7 +157,7 @@ fn read_log_info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, 
 fn read_bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, StoreError> {
     let mut first = match row.log {
         Some(_) => 0,
-        None => chunk::from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
+        None => chunk::first_from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
     };
     if row.settings.retain.latest_per_key {
         // As in a compacted Kafka topic, the readable range still includes the offsets of messages
@@ -202,7 +202,7 @@ pub(super) fn log_stat(store: &impl Read, id: QueueId, row: &Queue) -> Result<St
 pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
-    let Some(oldest) = chunk::from(store, id, row.passed_to)? else {
+    let Some(oldest) = chunk::first_from(store, id, row.passed_to)? else {
         return Ok(0);
     };
     let size = row.log.and_then(|log| log.size);
@@ -339,7 +339,7 @@ impl RecordsBuilder {
                 offset,
                 published_at_ms,
                 lengths,
-                messages: chunk.stretch(body, first, at)?,
+                messages: chunk.encoded_messages(body, first, at)?,
             });
         }
         Ok(at)
@@ -367,7 +367,9 @@ pub fn offset_at(
     while low < high {
         let middle = low + (high - low) / 2;
         match chunk::at_or_after(store, id, middle)? {
-            Some(chunk) if log::info(store, id, &chunk)?.latest_ms < time_ms => low = chunk.end(),
+            Some(chunk) if log::read_chunk_info(store, id, &chunk)?.latest_ms < time_ms => {
+                low = chunk.end()
+            }
             _ => high = middle,
         }
     }

@@ -68,7 +68,7 @@ pub fn messages(
     let row = queue_row(store, id)?;
     let end = row.next_position;
     let trimmed_to = row.log.map_or(0, |log| log.start.min(end));
-    let first = chunk::from(store, id, 0)?
+    let first = chunk::first_from(store, id, 0)?
         .map_or(end, |chunk| chunk.first)
         .max(trimmed_to);
     let stable = row.stable_end().max(first);

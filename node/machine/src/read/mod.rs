@@ -98,7 +98,7 @@ pub fn now_ms(store: &impl Read) -> Result<u64, StoreError> {
 /// The checksum of the replicated state (guarantee P10), as maintained by [`crate::apply`]; zeros
 /// before the first entry. Fails only if the store does.
 pub fn digest(store: &impl Read) -> Result<[u8; 16], StoreError> {
-    Ok(crate::digest::stored(store)?.to_be_bytes())
+    Ok(crate::digest::read_digest(store)?.to_be_bytes())
 }
 
 /// The active version of the entry format, which leaders may write: see [`crate::versions`]. Fails

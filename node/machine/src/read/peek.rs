@@ -205,7 +205,7 @@ fn same_state_range_at(
             state,
         });
     }
-    let end = runs::from(store, id, at)?.map_or(sub.cursor, |run| run.first);
+    let end = runs::first_from(store, id, at)?.map_or(sub.cursor, |run| run.first);
     Ok(Stretch {
         first: at,
         end,
@@ -238,8 +238,8 @@ impl Page {
             if !self.load_chunk(store, at)? {
                 // The chunk was deleted because every subscription is done with it. Skip to the
                 // next one.
-                at =
-                    chunk::from(store, self.id.queue, at)?.map_or(stretch.end, |chunk| chunk.first);
+                at = chunk::first_from(store, self.id.queue, at)?
+                    .map_or(stretch.end, |chunk| chunk.first);
                 continue;
             }
             let Some((chunk, body)) = &self.chunk else {

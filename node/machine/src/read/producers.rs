@@ -86,5 +86,5 @@ pub fn receipt(
     producer: u64,
     seq: u64,
 ) -> Result<Option<Transacted>, StoreError> {
-    crate::receipts::stored(store, producer, seq)
+    crate::receipts::read_stored(store, producer, seq)
 }

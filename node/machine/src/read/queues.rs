@@ -69,13 +69,13 @@ pub fn queues(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<QueueInfo>, bool), ReadError> {
-    page(store, namespace, after, limit, |id, name| {
+    read_page(store, namespace, after, limit, |id, name| {
         read_queue_info(store, namespace, id, name)
     })
 }
 
 /// A page of a namespace's queues, each converted by `read`.
-pub(super) fn page<T>(
+pub(super) fn read_page<T>(
     store: &impl Read,
     namespace: &str,
     after: &str,
@@ -154,7 +154,7 @@ fn read_queue_info(
             let sub = sub_row(store, default)?;
             let filter = row::get(store, &key::filter(default))?;
             (
-                Some((sub.settings, filter, forward::of(store, default)?)),
+                Some((sub.settings, filter, forward::read_rules(store, default)?)),
                 Some(stat::compute_stat(store, default, &row, &sub)?),
             )
         }
@@ -176,7 +176,7 @@ fn read_queue_info(
         revision,
         ..
     } = row;
-    let routes = crate::routes::of(store, id)?;
+    let routes = crate::routes::read_routes(store, id)?;
     Ok(QueueInfo {
         name: name.into(),
         settings,
@@ -206,7 +206,7 @@ pub fn subs(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<SubIn
             ..
         } = row;
         let filter: Option<Filter> = row::get(store, &key::filter(sub))?;
-        let forward = forward::of(store, sub)?;
+        let forward = forward::read_rules(store, sub)?;
         let options = row::get(store, &key::sub_options(sub))?.unwrap_or_default();
         found.push(SubInfo {
             name,

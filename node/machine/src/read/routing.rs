@@ -44,7 +44,7 @@ pub fn routing(
     let mut queues = BTreeMap::<(String, u64), Vec<u32>>::new();
     let mut copies = 0;
     for (nth, message) in messages.iter().enumerate() {
-        for (name, id) in walk.targets(&tx, message)?.iter() {
+        for (name, id) in walk.find_targets(&tx, message)?.iter() {
             if tx.queue(*id)?.settings.retain.latest_per_key
                 && Adapter::of(&mut tx, *id)?
                     .adapt(message)
@@ -85,9 +85,11 @@ pub fn routing(
         }
         delays_ms.push(walk.delay_ms(message).unwrap_or(0));
     }
-    if let Some(mut missed) = Missed::after(&tx, namespace, &walk) {
+    if let Some(mut missed) = Missed::after_walk(&tx, namespace, &walk) {
         for message in messages {
-            if let Some(queue) = missed.queue(&tx, message, &walk.targets(&tx, message)?)? {
+            if let Some(queue) =
+                missed.first_missed_queue(&tx, message, &walk.find_targets(&tx, message)?)?
+            {
                 return Err(Refusal::Stopped(queue).into());
             }
         }
@@ -117,7 +119,7 @@ pub fn reached_queues(
     let mut queues = BTreeMap::<(String, u64), Vec<u32>>::new();
     let mut copies = 0;
     for (nth, message) in (0..).zip(messages) {
-        for (name, id) in walk.targets(&tx, message)?.iter() {
+        for (name, id) in walk.find_targets(&tx, message)?.iter() {
             if let Entry::Vacant(unknown) = has_rule.entry(id.queue) {
                 unknown.insert(super::rules::schema_rule_of(store, *id, name)?.is_some());
             }

@@ -63,7 +63,7 @@ pub(super) fn key_after(all: &Key, after: &str, bytes_max: usize) -> Result<Key,
         return Ok(all.clone());
     }
     let last = if after.len() <= bytes_max {
-        all.then(after)
+        all.with_suffix(after)
     } else {
         None
     };

@@ -184,7 +184,7 @@ fn read_details(
             (Journal { next: 1, ..header }, entries, next)
         }
     };
-    let (message, last) = match header.finished() {
+    let (message, last) = match header.final_state() {
         None => (
             peek::peek_unfinished(store, found.id, &found.sub, run.position)?,
             None,
@@ -270,7 +270,7 @@ pub(super) fn to_run_info(header: &Journal, position: u64, message: Option<&Peek
         id: header.id.clone(),
         key: header.key.clone(),
         position,
-        state: header.finished().unwrap_or(RunState::Queued),
+        state: header.final_state().unwrap_or(RunState::Queued),
         started_ms: header.started_ms,
         ended_ms: header.ended_ms,
         waiting_for: String::new(),
@@ -335,7 +335,7 @@ fn first_parked_in_lane(store: &impl Read, lane: LaneId) -> Result<Option<u64>, 
         && let Some(run) = runs::get(store, lane.sub, key::last_u64(&place)?)?
     {
         let count = run.count.min(PARKED_SEARCH_MAX as u64);
-        let all = lanes::of(store, lane.sub.queue, run.first, run.first + count)?;
+        let all = lanes::lanes_in_range(store, lane.sub.queue, run.first, run.first + count)?;
         searched += all.len();
         if let Some((position, _)) = all.into_iter().find(|(_, of)| *of == lane.lane) {
             return Ok(Some(position));

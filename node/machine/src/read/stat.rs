@@ -107,7 +107,7 @@ pub(super) fn compute_stat(
 ) -> Result<Stat, StoreError> {
     let seen_end = sub.scanned_end(queue.next_position);
     let in_tail = seen_end - sub.cursor;
-    let first_position = match runs::from(store, id, 0)? {
+    let first_position = match runs::first_from(store, id, 0)? {
         Some(run) => run.first,
         None if in_tail > 0 => sub.cursor,
         None => 0,

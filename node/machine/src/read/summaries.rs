@@ -1,7 +1,7 @@
 //! Lists queues with the statistics of all their subscriptions, and without their settings.
 
 use super::error::ReadError;
-use super::queues::page;
+use super::queues::read_page;
 use super::rows::{queue_row, sub_row};
 use super::stat::{self, Stat};
 use crate::command::Order;
@@ -42,7 +42,7 @@ pub fn summaries(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<QueueSummary>, bool), ReadError> {
-    page(store, namespace, after, limit, |id, name| {
+    read_page(store, namespace, after, limit, |id, name| {
         let queue = queue_row(store, id)?;
         let subs = lookup::subs(store, id)?.into_iter().map(|(name, sub)| {
             let row = sub_row(store, sub)?;

@@ -39,7 +39,7 @@ pub fn declared(store: &impl Read, namespace: &str, name: &str) -> Result<Declar
     let info = super::queue(store, namespace, name)?;
     let Options { options, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
     let consumers = match info.settings {
-        Some(_) => rows::sub_row(store, lookup::sub(store, id, "")?)?.active(),
+        Some(_) => rows::sub_row(store, lookup::sub(store, id, "")?)?.non_passive_consumers(),
         None => 0,
     };
     Ok(Declared {
@@ -109,7 +109,7 @@ pub fn stopped_bindings(
 /// `fan_out` is the id from [`Transacted::fan_out`](crate::reply::Transacted). Copies that only
 /// wait for space in their queue do not count.
 pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Result<bool, ReadError> {
-    let backlog = ops::backlog(store, lookup::namespace(store, namespace)?)?;
+    let backlog = ops::read_backlog(store, lookup::namespace(store, namespace)?)?;
     Ok(backlog.is_some_and(|(_, oldest)| oldest <= fan_out))
 }
 

@@ -16,7 +16,7 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, StoredParcel, Transit};
 use crate::tables::{Key, QueueId, Table, key};
 use crate::versions::{self, JOINS};
-use crate::workflows::settings::unsupported;
+use crate::workflows::settings::unsupported_error;
 use crate::{lookup, routes, shared};
 
 /// Describes an outbox, in which messages or queue definitions wait to be relayed to other
@@ -331,7 +331,7 @@ pub fn check_target(
             "priorities are not enabled in the queue's settings".into(),
         )
     } else if attributes & (DELAYED | EXPIRES) != 0 && settings.workflow() {
-        Err(unsupported("queue", "a delayed start or a time to live").into())
+        Err(unsupported_error("queue", "a delayed start or a time to live").into())
     } else if attributes & KEYED == 0 && settings.retain.latest_per_key {
         invalid(
             "key",

@@ -30,7 +30,7 @@ pub fn user(store: &impl Read, name: &str) -> Result<Option<UserInfo>, ReadError
 
 /// The user with this id, unless it was deleted.
 pub fn user_by_id(store: &impl Read, id: u64) -> Result<Option<UserInfo>, StoreError> {
-    Ok(crate::owner::user(store, id)?.map(|(name, row)| to_user_info(name, row)))
+    Ok(crate::owner::find_user(store, id)?.map(|(name, row)| to_user_info(name, row)))
 }
 
 /// Lists the users whose names sort after `after`, and says whether there are more. Returns at most

@@ -84,7 +84,7 @@ pub fn warnings(
         }
     }
     let owner = routes::owner_of(store, id)?;
-    for route in routes::of(store, id)? {
+    for route in routes::read_routes(store, id)? {
         if !owners.is_permitted(
             store,
             owner.as_ref(),

@@ -1,14 +1,15 @@
 //! Assigns ready messages to consumers. Runs once per affected subscription after an entry's
 //! commands.
 //!
-//! Order `none`: requeued messages go first, by position, then the tail. Consumers with credit left
-//! are served round-robin by id. Each gets at most its share of the available messages, rounded up,
-//! so that a consumer with a large credit cannot take all of a small backlog. Messages left over
-//! because some consumers had less credit than their share are distributed again in the same way.
-//! A round includes only the waiting consumers with the highest priority.
+//! Order `none`: requeued messages go first, by position, and then those that were never delivered.
+//! Consumers with credit left are served round-robin by id. Each gets at most its share of the
+//! available messages, rounded up, so that a consumer with a large credit cannot take all of a
+//! small backlog. Messages left over because some consumers had less credit than their share are
+//! distributed again in the same way. A round includes only the waiting consumers with the highest
+//! priority.
 //!
-//! Order `key`: the same, using each key's next deliverable message. Before each round, a consumer
-//! that holds messages of a key gets more of that key.
+//! Order `key` works like order `none`, but uses only each key's next deliverable message. Before
+//! each round, a consumer that holds messages of a key gets more of that key.
 //!
 //! A message is suspect if consumers died while holding it. It is delivered in isolation: to a
 //! consumer that holds nothing, and that gets nothing else until it settles the message. While
@@ -100,7 +101,7 @@ impl Allowance {
     }
 
     /// How many items of `rows_each` rows fit in the budget; at least one.
-    pub(super) fn count<S: Store>(&self, tx: &Tx<'_, S>, rows_each: u64) -> u64 {
+    pub(super) fn items_that_fit<S: Store>(&self, tx: &Tx<'_, S>, rows_each: u64) -> u64 {
         (self.until.saturating_sub(tx.rows.touched()) / rows_each).max(1)
     }
 }
@@ -188,7 +189,7 @@ fn assign_round_robin<S: Store>(
         let share = left.div_ceil(waiting);
         // A round serves each waiting consumer at most once, and only as many as the budget allows.
         let wanted = left.min(waiting);
-        let some = budget.count(tx, ROWS_PER_LEASE).min(wanted);
+        let some = budget.items_that_fit(tx, ROWS_PER_LEASE).min(wanted);
         let served = preferred.map_or_else(
             || next_waiting(&tx.rows, id, sub.last_served, set_aside, some),
             Ok,
@@ -400,7 +401,7 @@ fn lease_available<S: Store>(
             // are leased.
             Some(run) => {
                 let limit = if sub.is_keyed() {
-                    take.min(budget.count(tx, rows_per_message(true)))
+                    take.min(budget.items_that_fit(tx, rows_per_message(true)))
                 } else {
                     take
                 };
@@ -555,7 +556,7 @@ pub(super) fn lease<S: Store>(
     let is_keyed = sub.is_keyed();
     let has_several = sub.settings.per_key_inflight > 1;
     if is_keyed && (has_several || tx.version < BATCHED) {
-        for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
+        for (position, lane) in lanes::lanes_in_range(&tx.rows, id.queue, run.first, run.end())? {
             if lane != 0 {
                 lanes::record_lease(tx, LaneId { sub: id, lane }, position, consumer)?;
             }
@@ -590,7 +591,7 @@ fn lease_run<S: Store>(
         ..part
     };
     runs::write(tx, id, &run)?;
-    runs::count(tx, id, &run)?;
+    runs::add_to_counters(tx, id, &run)?;
     if let Some((consumer, lease)) = run.lease(id) {
         tx.effects.push(Effect::Assigned { consumer, lease });
     }

@@ -77,7 +77,7 @@ fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
             .iter()
             .any(|size| size.bytes > bytes_max));
     }
-    let Some(oldest) = chunk::from(&tx.rows, queue, 0)? else {
+    let Some(oldest) = chunk::first_from(&tx.rows, queue, 0)? else {
         return Ok(false);
     };
     Ok(tx
@@ -306,7 +306,7 @@ fn drop_oldest<S: Store>(
         } else {
             messages.min(tx.message_budget(id)?.max(published))
         };
-        let run = match runs::from(&tx.rows, id, 0)? {
+        let run = match runs::first_from(&tx.rows, id, 0)? {
             Some(run) => run,
             None => {
                 let tail = tx.queue(id.queue)?.next_position;

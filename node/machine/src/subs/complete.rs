@@ -52,7 +52,7 @@ pub(crate) fn drop_part<S: Store>(
         });
     }
     remove_and_complete(tx, sub, run, from, to, Why::Dropped)?;
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(())
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn remove_part<S: Store>(
     if !in_lanes || !tx.sub(sub)?.is_keyed() {
         return runs::take(tx, sub, run, from, to).map(drop);
     }
-    for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
+    for (position, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, from, to)? {
         // Read the message's run (range) again, because removing an earlier message may have split
         // it.
         let run = runs::at(&tx.rows, sub, position)?
@@ -139,7 +139,7 @@ pub(crate) fn record_completion<S: Store>(
             .map(|()| EventKind::Dropped)?,
     };
     if why != Why::Skipped {
-        status::finish(tx, sub, run, kind)?;
+        status::store_outcome(tx, sub, run, kind)?;
     }
     if tx.sub(sub)?.is_workflow {
         workflows::end::on_completion(tx, sub.queue, run, why)?;

@@ -77,7 +77,7 @@ fn expire_waiting<S: Store>(
     // Process contiguous ranges whose keys are all parked, or all not parked. Removing a message
     // does not change whether its key is parked.
     let mut next: Option<(u64, bool)> = None;
-    for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
+    for (position, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, from, to)? {
         let parked = tx.lane(LaneId { sub, lane })?.parked;
         match next {
             Some((_, last)) if last == parked => {}

@@ -15,7 +15,7 @@ use crate::versions::JOINS;
 const KEY_BYTES: u64 = 32;
 
 /// Splits a failure into its reason and stack trace. Entries before version 6 have no stack traces.
-pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
+pub(crate) fn split_stack_trace(version: u32, failure: &str) -> (&str, &str) {
     if version >= crate::versions::OUTBOXES {
         quorate_terms::failure::split(failure)
     } else {
@@ -35,7 +35,7 @@ pub(crate) fn record<S: Store>(
         return Ok(());
     }
     run.noted = true;
-    let (reason, stack) = split(tx.version, reason);
+    let (reason, stack) = split_stack_trace(tx.version, reason);
     let failure = Failure {
         time_ms: tx.now_ms,
         attempt: run.attempt,

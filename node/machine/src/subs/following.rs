@@ -1,10 +1,11 @@
-//! Updates a subscription's consumers after a seek, a purge or a deletion, a few per entry.
+//! Updates a subscription's consumers after a seek, a purge or a deletion. Each Raft entry handles
+//! a few consumers.
 //!
 //! A seek or a purge gives the subscription a new internal id at once, which voids its old leases.
 //! Its consumers are listed under a second, permanent id (the "seat"). Each consumer drops its old
-//! leases and then gets messages again. Later ticks migrate the consumers that exceed the entry's
-//! work budget. The consumers of a deleted subscription are ended the same way, and are unusable
-//! meanwhile.
+//! leases and then gets messages again. If the entry's work budget runs out, later ticks migrate
+//! the remaining consumers. The consumers of a deleted subscription are ended the same way, and are
+//! unusable meanwhile.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -112,7 +113,7 @@ fn migrate_consumers<S: Store>(
     from: u64,
     mut must_progress: bool,
 ) -> Result<Option<u64>, StoreError> {
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     let mut at = key::sub_consumer(seat, from);
     let end = key::of_sub(Table::SubConsumer, seat).end();
     while let Some((row, _)) = tx.rows.first(&at, &end)? {

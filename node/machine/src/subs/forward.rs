@@ -74,7 +74,7 @@ pub(crate) fn check_not_a_target<S: Store>(
 }
 
 /// Reads a subscription's forward rules.
-pub(crate) fn of(rows: &impl Read, id: SubId) -> Result<Forward, StoreError> {
+pub(crate) fn read_rules(rows: &impl Read, id: SubId) -> Result<Forward, StoreError> {
     Ok(row::get(rows, &key::forward(id))?
         .map_or_else(Forward::default, |row: Forwarding| row.rules))
 }
@@ -97,7 +97,7 @@ pub(crate) fn set<S: Store>(
         rules: rules.clone(),
         queue: queue.into(),
         subscription: subscription.as_str().into(),
-        owner: crate::owner::current(tx, namespace),
+        owner: crate::owner::current_owner(tx, namespace),
     };
     tx.put_message(&key::forward(id), &row)
 }
@@ -159,7 +159,7 @@ pub(crate) fn removes_parked<S: Store>(
     consumer: u64,
 ) -> Result<bool, StoreError> {
     let mut discards = tx.find_consumer(consumer)?.is_some_and(|row| row.discards);
-    if discards && let Some(row) = crate::exchanges::options::of(tx, sub.queue)? {
+    if discards && let Some(row) = crate::exchanges::options::read_options(tx, sub.queue)? {
         discards = !parks_rejects(
             row.options
                 .labels
@@ -167,7 +167,7 @@ pub(crate) fn removes_parked<S: Store>(
                 .map(|label| (&*label.name, &*label.value)),
         );
     }
-    Ok((discards || tx.sub(sub)?.dead_letters) && of(&tx.rows, sub)?.parked.is_empty())
+    Ok((discards || tx.sub(sub)?.dead_letters) && read_rules(&tx.rows, sub)?.parked.is_empty())
 }
 
 /// Where dead letters go for the reason `on`: to the forward rule's queue, or else to the
@@ -198,7 +198,7 @@ fn find_target<S: Store>(
     if !tx.sub(sub)?.dead_letters {
         return Ok(None);
     }
-    let row = crate::exchanges::options::of(tx, sub.queue)?.unwrap_or_default();
+    let row = crate::exchanges::options::read_options(tx, sub.queue)?.unwrap_or_default();
     Ok(row.options.dead_letter.map(|to| Unsent {
         from_queue: row.name,
         to: format!("exchange {:?}", to.exchange),

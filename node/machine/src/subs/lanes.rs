@@ -1,10 +1,10 @@
 //! Per-key ordering for order `key`. Each key has a lane, identified by the key's hash.
 //!
-//! A lane holds its key's unfinished messages, except delayed ones and those parked outside the
-//! delivery order. At most one of them is *offered*: it is in a ready run, like any message of an
-//! unordered subscription. Leased messages are listed in the lane. All others are queued in
-//! waiting, retrying or blocked runs. While a key is leased or parked, none of its messages is
-//! offered. Waiting messages therefore cost only their own rows on disk.
+//! A lane holds its key's unfinished messages. It omits delayed messages, and parked messages that
+//! block no others. At most one message of a lane is *offered*, which means that it is stored as
+//! ready and any consumer may get it. Leased messages are listed in the lane. All others are
+//! *queued*, in the state waiting, retrying or blocked. While a key is leased or parked, none of
+//! its messages is offered. Waiting messages therefore cost only their own rows on disk.
 //!
 //! Since version 3, if a key allows only one lease at a time, leasing the offered message does not
 //! update the lane. That is safe because the lane could offer no other message during the lease.
@@ -28,7 +28,7 @@ impl LaneId {
 }
 
 /// Each position in `from..to` with its lane: the hash of the message's key, or 0 if it has no key.
-pub(crate) fn of(
+pub(crate) fn lanes_in_range(
     rows: &impl Read,
     queue: QueueId,
     from: u64,
@@ -67,7 +67,11 @@ pub(crate) fn offer_if_only_one_of_key<S: Store>(
 
 /// Adds a ready message to its key's ordering state (lane). It becomes deliverable if the key has
 /// no other messages, and is queued behind them otherwise.
-pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
+pub(crate) fn add_ready_message<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    run: Run,
+) -> Result<(), StoreError> {
     if offer_if_only_one_of_key(tx, id, run.first)? {
         return runs::place(
             tx,
@@ -78,7 +82,7 @@ pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result
             },
         );
     }
-    queue(
+    enqueue_message(
         tx,
         id,
         Run {
@@ -90,7 +94,11 @@ pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result
 }
 
 /// Adds a waiting, retrying or blocked message to those queued for its message key.
-pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
+pub(crate) fn enqueue_message<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    run: Run,
+) -> Result<(), StoreError> {
     tx.rows
         .insert(&id.queued_row_key(run.first), bytes::Bytes::new())?;
     update_queued_counts(tx, id, run.state, 1)?;
@@ -99,7 +107,7 @@ pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Resul
 
 /// Removes a message from those queued for its message key. The caller updates the run (range of
 /// messages) that holds it.
-fn unqueue<S: Store>(
+fn dequeue_message<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,
@@ -140,7 +148,7 @@ pub(crate) fn remove<S: Store>(
     if lane.offered == position {
         lane.offered = 0;
     } else {
-        unqueue(tx, id, position, state)?;
+        dequeue_message(tx, id, position, state)?;
     }
     advance(tx, id)
 }
@@ -152,8 +160,8 @@ pub(crate) fn end_backoff<S: Store>(
     id: LaneId,
     run: Run,
 ) -> Result<(), StoreError> {
-    unqueue(tx, id, run.first, run.state)?;
-    queue(
+    dequeue_message(tx, id, run.first, run.state)?;
+    enqueue_message(
         tx,
         id,
         Run {
@@ -177,7 +185,7 @@ pub(crate) fn record_lease<S: Store>(
     if lane.offered == position {
         lane.offered = 0;
     } else {
-        unqueue(tx, id, position, State::Waiting)?;
+        dequeue_message(tx, id, position, State::Waiting)?;
     }
     add_lease(tx, id, position, consumer)?;
     update_next_index(tx, id)
@@ -242,7 +250,7 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
         && let Some(run) = waiting_run(&tx.rows, id.sub, low)?
     {
         let part = runs::take(tx, id.sub, &run, low, low + 1)?;
-        unqueue(tx, id, low, State::Waiting)?;
+        dequeue_message(tx, id, low, State::Waiting)?;
         tx.lane(id)?.offered = low;
         runs::place(
             tx,
@@ -267,7 +275,7 @@ fn withdraw_offer<S: Store>(
     }
     let part = runs::take(tx, id.sub, &run, offered, offered + 1)?;
     tx.lane(id)?.offered = 0;
-    queue(
+    enqueue_message(
         tx,
         id,
         Run {

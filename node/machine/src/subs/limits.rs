@@ -149,7 +149,7 @@ pub(crate) fn refill<S: Store>(
         return Ok((SubId { sub: 0, ..seat }, tenant));
     };
     tx.tenants.insert((id, tenant));
-    tx.touch(id);
+    tx.mark_for_assignment(id);
     Ok((id, tenant))
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn park<S: Store>(
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
     }
-    for (position, lane) in lanes::of(&tx.rows, sub.queue, part.first, part.end())? {
+    for (position, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, part.first, part.end())? {
         if lane == 0 {
             continue;
         }
@@ -97,7 +97,7 @@ fn take_parked<S: Store>(
 ) -> Result<Run, StoreError> {
     let part = runs::take(tx, sub, run, from, to)?;
     if run.state == State::Blocked && tx.sub(sub)?.is_keyed() {
-        for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
+        for (position, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, from, to)? {
             if lane != 0 {
                 lanes::remove(tx, LaneId { sub, lane }, position, State::Blocked)?;
             }
@@ -120,7 +120,7 @@ pub(crate) fn redrive<S: Store>(
     let mut freed = part.count;
     let mut keys = BTreeSet::new();
     if tx.sub(sub)?.is_keyed() {
-        for (_, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
+        for (_, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, from, to)? {
             let id = LaneId { sub, lane };
             if lane != 0 && tx.lane(id)?.parked && keys.insert(lane) {
                 freed += tx.lane(id)?.waiting;

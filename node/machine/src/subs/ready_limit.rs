@@ -1,4 +1,5 @@
-//! Length limits that count only ready messages and their bodies, as in RabbitMQ.
+//! Enforces length limits that count only ready messages and the size of their bodies, as in
+//! RabbitMQ.
 //!
 //! A message that a consumer can take at once must not count, but messages are assigned only at the
 //! end of an entry. So a subscription with waiting consumers drops nothing when a message arrives.
@@ -91,7 +92,7 @@ pub(crate) fn body_bytes<S: Store>(
     to: u64,
 ) -> Result<u64, StoreError> {
     let bytes = if may_have_sizes(tx, id) {
-        body_sizes::total(tx.rows.uncharged_store(), id, from, to)?
+        body_sizes::sum_range(tx.rows.uncharged_store(), id, from, to)?
     } else {
         0
     };
@@ -325,7 +326,7 @@ fn next_ready_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>
         } else {
             0
         } {
-            match runs::from(&tx.rows, id, from)? {
+            match runs::first_from(&tx.rows, id, from)? {
                 Some(run) if !is_ready(&run) => from = run.end(),
                 found => return Ok(found),
             }

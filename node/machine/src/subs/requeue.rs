@@ -178,7 +178,7 @@ fn requeue_part<S: Store>(
         }
         return runs::place(tx, sub, Run { state, ..piece });
     }
-    for (position, lane) in lanes::of(&tx.rows, sub.queue, piece.first, piece.end())? {
+    for (position, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, piece.first, piece.end())? {
         let single = Run {
             first: position,
             count: 1,
@@ -197,7 +197,7 @@ fn requeue_part<S: Store>(
         } else {
             state
         };
-        lanes::queue(tx, id, Run { state, ..single })?;
+        lanes::enqueue_message(tx, id, Run { state, ..single })?;
         lanes::advance(tx, id)?;
     }
     Ok(())
@@ -225,7 +225,7 @@ fn remove_from_lanes<S: Store>(
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
     }
-    for (position, lane) in lanes::of(&tx.rows, sub.queue, part.first, part.end())? {
+    for (position, lane) in lanes::lanes_in_range(&tx.rows, sub.queue, part.first, part.end())? {
         if lane != 0 {
             lanes::finish(tx, LaneId { sub, lane }, position)?;
         }
@@ -248,7 +248,7 @@ pub(crate) fn revoke_behind<S: Store>(
         let lane = *lane;
         let lowest = *lowest;
         let held = match lane {
-            0 => runs::held(&tx.rows, sub, consumer, lowest, u64::MAX)?,
+            0 => runs::held_by(&tx.rows, sub, consumer, lowest, u64::MAX)?,
             lane => leases_after(tx, LaneId { sub, lane }, lowest)?,
         };
         for run in held {

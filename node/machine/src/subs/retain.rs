@@ -224,7 +224,7 @@ pub(crate) fn is_superseded(
 
 /// Finds the messages in `from..to` of a chunk that a newer message with the same key has
 /// superseded.
-pub(crate) fn superseded(
+pub(crate) fn find_superseded(
     rows: &impl Read,
     queue: QueueId,
     chunk: &Chunk,

@@ -2,8 +2,9 @@
 //! state; positions without a run are done.
 //!
 //! Each run has index rows (ready, held, deadline, parked) and is counted in its subscription and
-//! its consumer. [`write`] and [`erase`] maintain the index rows, and [`count`] and [`uncount`] the
-//! counters: splitting a run changes rows but no counter.
+//! its consumer. [`write`] and [`erase`] maintain the index rows. [`add_to_counters`] and
+//! [`subtract_from_counters`] maintain the counters. The two are separate because splitting a run
+//! changes rows but no counter.
 
 use bytes::Bytes;
 use prost::Message;
@@ -267,7 +268,11 @@ pub(crate) fn get(rows: &impl Read, sub: SubId, first: u64) -> Result<Option<Run
 }
 
 /// The first run (range of messages in one state) that begins at `position` or later.
-pub(crate) fn from(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
+pub(crate) fn first_from(
+    rows: &impl Read,
+    sub: SubId,
+    position: u64,
+) -> Result<Option<Run>, StoreError> {
     let end = key::of_sub(Table::Run, sub).end();
     let found = rows.first(&key::run(sub, position), &end)?;
     found
@@ -299,7 +304,7 @@ pub(crate) fn at_or_after(
     position: u64,
 ) -> Result<Option<Run>, StoreError> {
     match at(rows, sub, position)? {
-        None => from(rows, sub, position),
+        None => first_from(rows, sub, position),
         found => Ok(found),
     }
 }
@@ -351,7 +356,7 @@ fn first_run_in_index_range(
 }
 
 /// The ranges of messages that `consumer` holds and that overlap `from..to`, in order of position.
-pub(crate) fn held(
+pub(crate) fn held_by(
     rows: &impl Read,
     sub: SubId,
     consumer: u64,
@@ -471,12 +476,16 @@ pub(crate) fn index_keys(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2]
 }
 
 /// Adds a range of messages to the counters of its subscription and consumer.
-pub(crate) fn count<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
+pub(crate) fn add_to_counters<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+) -> Result<(), StoreError> {
     update_counters(tx, sub, run, u64::saturating_add)
 }
 
 /// Subtracts a range of messages from the counters of its subscription and consumer.
-pub(crate) fn uncount<S: Store>(
+pub(crate) fn subtract_from_counters<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -536,7 +545,7 @@ pub(crate) fn take<S: Store>(
     to: u64,
 ) -> Result<Run, StoreError> {
     let part = remove_range(tx, sub, run, from, to)?;
-    uncount(tx, sub, &part)?;
+    subtract_from_counters(tx, sub, &part)?;
     Ok(Run { tenant: 0, ..part })
 }
 
@@ -568,7 +577,7 @@ pub(crate) fn remove_range<S: Store>(
 /// Writes a range of messages and adds it to the counters, merging it with adjacent ranges in the
 /// same state.
 pub(crate) fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: Run) -> Result<(), StoreError> {
-    count(tx, sub, &run)?;
+    add_to_counters(tx, sub, &run)?;
     let mut joined = run;
     if let Some(left) = before(&tx.rows, sub, run.first)?
         && left.end() == run.first

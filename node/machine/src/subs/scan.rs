@@ -52,7 +52,7 @@ pub(crate) fn scan_new_chunk<S: Store>(
             queue,
             sub: tx.queue(queue)?.subs[at],
         };
-        tx.touch(id);
+        tx.mark_for_assignment(id);
         let sub = tx.sub(id)?;
         if is_undecided && sub.unseen_from == 0 {
             // The chunk is in or behind an open Kafka transaction. Ending that transaction
@@ -247,7 +247,7 @@ pub(crate) fn make_ready<S: Store>(
     };
     // Consecutive messages that are each the only one of their key are stored as one ready range.
     let mut from = run.first;
-    for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
+    for (position, lane) in lanes::lanes_in_range(&tx.rows, id.queue, run.first, run.end())? {
         if tx.version >= BATCHED
             && (lane == 0
                 || lanes::offer_if_only_one_of_key(tx, LaneId { sub: id, lane }, position)?)
@@ -259,7 +259,9 @@ pub(crate) fn make_ready<S: Store>(
         from = position + 1;
         match lane {
             0 => place(tx, position, from)?,
-            lane => lanes::join(tx, LaneId { sub: id, lane }, run.part(position, from))?,
+            lane => {
+                lanes::add_ready_message(tx, LaneId { sub: id, lane }, run.part(position, from))?
+            }
         }
     }
     place(tx, from, run.end())
@@ -294,7 +296,7 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
 /// Scans a subscription's unscanned messages within the work budget. Returns the range that it
 /// scanned.
 pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, u64), StoreError> {
-    tx.touch(id);
+    tx.mark_for_assignment(id);
     let first = tx.sub(id)?.unseen_from;
     let mut from = first;
     // Read the queue's row only since version 6. Earlier entries have no log queues, and must not
@@ -348,7 +350,7 @@ fn scan_old_chunk<S: Store>(
     };
     let to = chunk.end().min(from + room);
     let superseded = match hidden.is_empty() {
-        true => retain::superseded(&tx.rows, id.queue, chunk, from, to)?,
+        true => retain::find_superseded(&tx.rows, id.queue, chunk, from, to)?,
         false => (from..to)
             .filter(|position| hidden.contains(*position))
             .collect(),

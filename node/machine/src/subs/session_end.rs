@@ -77,7 +77,7 @@ fn release_leases<S: Store>(
     consumer: u64,
     died: bool,
 ) -> Result<Option<u64>, StoreError> {
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     // In order `total`, release all leases at once, so that later messages are not delivered first.
     // Credit is capped in order `total` to bound this work.
     let whole = tx.sub(sub)?.has_total_order();

@@ -7,7 +7,10 @@ use crate::tx::Tx;
 
 /// Makes the oldest non-passive consumer the active one. Call after a consumer has left, or has
 /// attached on standby.
-pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
+pub(crate) fn choose_active_consumer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+) -> Result<(), StoreError> {
     let sub = *tx.sub(id)?;
     let all = key::of_sub(
         Table::SubConsumer,
@@ -21,7 +24,7 @@ pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), Store
     // step matters if the oldest has just stopped being passive, because the second-oldest was
     // active until then.
     for standby in [false, true].into_iter().take(if sub.single_active {
-        sub.active() as usize
+        sub.non_passive_consumers() as usize
     } else {
         0
     }) {

@@ -1,4 +1,5 @@
-//! Keeps the outcome of each message with an id for a while, in subscriptions that ask for it.
+//! Keeps the outcome of each finished message that has an id. The subscription's option
+//! `keep_status_ms` turns this on, and says how long an outcome is kept.
 //!
 //! An unfinished message needs no status row. The id index gives its position, and the subscription
 //! already stores the state of that position.
@@ -90,7 +91,7 @@ pub(crate) fn tracked_messages<S: Store>(
 
 /// Stores the outcome of the finished messages in `run`, for status lookups by id. Call before
 /// their failure reasons are deleted.
-pub(super) fn finish<S: Store>(
+pub(super) fn store_outcome<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,

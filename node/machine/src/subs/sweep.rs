@@ -137,7 +137,7 @@ pub(crate) fn handle_age_timer<S: Store>(
     };
     found.retain_due_ms = 0;
     let from = found.kept_from;
-    let to = match chunk::from(&tx.rows, queue, from)? {
+    let to = match chunk::first_from(&tx.rows, queue, from)? {
         Some(chunk) if is_chunk_outside_limits(tx, queue, &chunk, time_ms)? => {
             evict_chunk_within_budget(tx, queue, &chunk)?
         }
@@ -303,7 +303,7 @@ pub(crate) fn sweep<S: Store>(
             } else {
                 chunk.end()
             };
-            let superseded = retain::superseded(&tx.rows, queue, &chunk, from, to)?;
+            let superseded = retain::find_superseded(&tx.rows, queue, &chunk, from, to)?;
             left = drop_superseded(tx, queue, &superseded, until)?.or(Some(to));
         }
         *at = Some(left.map_or(next, |left| key::chunk(queue, left)));
@@ -321,7 +321,7 @@ fn evict_oldest<S: Store>(
     let until = tx.row_limit(RETAIN_ROWS_MIN);
     while tx.rows.touched() < until {
         let from = tx.queue(queue)?.kept_from;
-        let Some(chunk) = chunk::from(&tx.rows, queue, from)? else {
+        let Some(chunk) = chunk::first_from(&tx.rows, queue, from)? else {
             return Ok(true);
         };
         if !is_chunk_outside_limits(tx, queue, &chunk, time_ms)? {
@@ -357,7 +357,7 @@ fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Sto
     let has_age = row.settings.retain.for_ms != 0;
     let from = row.kept_from;
     let oldest = if has_age {
-        chunk::from(&tx.rows, queue, from)?
+        chunk::first_from(&tx.rows, queue, from)?
     } else {
         None
     };
@@ -481,7 +481,7 @@ fn drop_from_sub<S: Store>(
             &Run::fresh(at, to - at, State::Ready),
             Why::Dropped,
         )?;
-        tx.touch(sub);
+        tx.mark_for_assignment(sub);
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ pub(super) fn assign_within_limits<S: Store>(
         };
         if !is_whole && limits::reached_limit(&tx.rows, id, &sub, tenant)?.is_some() {
             let mut end = run.first + 1;
-            let limit = run.end().min(run.first + budget.count(tx, 1));
+            let limit = run.end().min(run.first + budget.items_that_fit(tx, 1));
             while end < limit
                 && budget.has_remaining(tx)
                 && tenants.tenant_at(&tx.rows, end)? == tenant

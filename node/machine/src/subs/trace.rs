@@ -41,7 +41,7 @@ pub(crate) fn record<S: Store>(
         first_position: run.first,
         count: run.count,
         seat: tx.sub(sub)?.seat,
-        user: tx.user().into(),
+        user: tx.user_name().into(),
         reason: reason.into(),
         ..Event::default()
     };
@@ -82,7 +82,7 @@ pub(crate) fn record_for_queue<S: Store>(
             .as_ref()
             .map_or_else(String::new, |row| row.name.clone()),
     };
-    let user = tx.user().into();
+    let user = tx.user_name().into();
     let event = Event {
         kind: kind.into(),
         first_position,

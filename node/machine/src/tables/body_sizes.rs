@@ -56,7 +56,7 @@ impl Sizes {
 
 /// Size of the bodies of the stored messages `from..to`. Messages published before the queue had a
 /// limit on ready messages count as 0.
-pub(crate) fn total(
+pub(crate) fn sum_range(
     rows: &impl Read,
     queue: QueueId,
     from: u64,

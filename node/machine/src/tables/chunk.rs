@@ -399,13 +399,18 @@ impl Chunk {
             true => body
                 .head(position.wrapping_sub(self.first) as usize)
                 .ok_or_else(|| self.too_short_error()),
-            false => self.stretch(body, position, position.saturating_add(1)),
+            false => self.encoded_messages(body, position, position.saturating_add(1)),
         }
     }
 
     /// The encoded messages `from..to`.
-    pub(crate) fn stretch(&self, body: &Body, from: u64, to: u64) -> Result<Bytes, StoreError> {
-        body.plain(self.offset(from)..self.offset(to))
+    pub(crate) fn encoded_messages(
+        &self,
+        body: &Body,
+        from: u64,
+        to: u64,
+    ) -> Result<Bytes, StoreError> {
+        body.read_plain(self.offset(from)..self.offset(to))
     }
 
     /// Returns a message that the caller can keep, for example in a client's send queue. The result
@@ -413,7 +418,7 @@ impl Chunk {
     pub(crate) fn detached_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         Ok(copy_if_short(
             body,
-            self.stretch(body, position, position.saturating_add(1))?,
+            self.encoded_messages(body, position, position.saturating_add(1))?,
         ))
     }
 
@@ -533,7 +538,7 @@ pub(crate) fn count_to_reach_bytes(
 }
 
 /// The first chunk that begins at `position` or later.
-pub(crate) fn from(
+pub(crate) fn first_from(
     rows: &impl Read,
     id: QueueId,
     position: u64,
@@ -552,7 +557,7 @@ pub(crate) fn at_or_after(
     position: u64,
 ) -> Result<Option<Chunk>, StoreError> {
     match at(rows, id, position)? {
-        None => from(rows, id, position),
+        None => first_from(rows, id, position),
         found => Ok(found),
     }
 }
@@ -580,7 +585,7 @@ pub(crate) fn at_time(
     // `low` may be in a gap between chunks. If so, use the start of the next one.
     Ok(match at(rows, queue, low)? {
         Some(_) => low,
-        None => from(rows, queue, low)?.map_or(next, |chunk| chunk.first),
+        None => first_from(rows, queue, low)?.map_or(next, |chunk| chunk.first),
     })
 }
 

@@ -129,7 +129,7 @@ impl Unsent {
     }
 
     /// The key of the body row that the messages are in.
-    pub(crate) fn body(&self) -> (QueueId, u64) {
+    pub(crate) fn body_key(&self) -> (QueueId, u64) {
         match self.staged {
             0 => (self.source(), self.chunk),
             staged => (QueueId::shared(self.namespace), staged),
@@ -148,7 +148,7 @@ impl Unsent {
     }
 
     /// The target queue or exchange, formatted for display.
-    pub(crate) fn target(&self) -> String {
+    pub(crate) fn describe_target(&self) -> String {
         match (&self.dead_letter, self.only.as_str()) {
             (Some(_), "") => match self
                 .class

@@ -56,7 +56,7 @@ pub struct Endings {
 
 impl Endings {
     /// The counter for runs whose last journal entry is of the kind `ending`.
-    pub(crate) fn of(&mut self, ending: EntryKind) -> &mut u64 {
+    pub(crate) fn counter_for(&mut self, ending: EntryKind) -> &mut u64 {
         match ending {
             EntryKind::Completed => &mut self.completed,
             EntryKind::Failed => &mut self.failed,

@@ -132,7 +132,7 @@ impl Key {
     }
 
     /// This key with `rest` appended; `None` if that is too long for a key.
-    pub(crate) fn then(&self, rest: &str) -> Option<Self> {
+    pub(crate) fn with_suffix(&self, rest: &str) -> Option<Self> {
         (self.len + rest.len() < KEY_BYTES_MAX).then(|| self.clone().raw(rest.as_bytes()))
     }
 

@@ -14,7 +14,7 @@ const HEAD_BYTES: usize = 10;
 /// Consumes the first record of a page of lanes (per-key ordering state). Returns the hash of its
 /// message key and its encoded lane.
 #[inline(always)]
-pub(crate) fn take<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
+pub(crate) fn take_record<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
     if page.is_empty() {
         return Ok(None);
     }
@@ -43,7 +43,7 @@ pub(crate) fn split_at_hash(page: &[u8], hash: u64) -> Result<Around<'_>, StoreE
     let mut rest = page;
     loop {
         let (before, after) = page.split_at(page.len() - rest.len());
-        match take(&mut rest)? {
+        match take_record(&mut rest)? {
             Some((found, _)) if found < hash => {}
             Some((found, lane)) if found == hash => {
                 return Ok(Around {
@@ -96,7 +96,7 @@ pub(crate) fn split_off<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8]
     let whole = *page;
     let mut rest = *page;
     while whole.len() > BYTES_MAX
-        && let Some((hash, _)) = take(&mut rest)?
+        && let Some((hash, _)) = take_record(&mut rest)?
         && !rest.is_empty()
     {
         let taken = whole.len() - rest.len();

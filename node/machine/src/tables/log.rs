@@ -179,7 +179,7 @@ impl LogChunk {
             .is_some_and(|bits| bits >> (nth % 8) & 1 == 1)
     }
 
-    pub(crate) fn remove(&mut self, nth: u64) {
+    pub(crate) fn mark_removed(&mut self, nth: u64) {
         let at = nth as usize / 8;
         self.removed.resize(self.removed.len().max(at + 1), 0);
         self.removed[at] |= 1 << (nth % 8);

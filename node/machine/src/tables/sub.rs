@@ -179,7 +179,7 @@ pub struct Counts {
 
 impl Sub {
     /// The number of consumers that are not passive.
-    pub(crate) fn active(&self) -> u32 {
+    pub(crate) fn non_passive_consumers(&self) -> u32 {
         self.consumers.saturating_sub(self.passive)
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn schedule<S: Store>(
 }
 
 /// Cleans up workflow journals until the Raft entry has touched `until` rows, its work budget.
-pub(super) fn run<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
+pub(super) fn clean_journals<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     let all = key::all_garbage_journals();
     while tx.rows.touched() < until
         && let Some((place, from)) = tx.rows.first(&all, &all.end())?
@@ -41,7 +41,7 @@ pub(super) fn run<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreE
         let queue = fields.queue()?;
         let id = RunId { queue, position };
         let journal = match tx.find_queue(queue)? {
-            Some(_) => OpenJournal::stored(&tx.rows, id)?,
+            Some(_) => OpenJournal::read_existing(&tx.rows, id)?,
             None => None, // the queue's own sweep deletes everything
         };
         let stopped_at = match journal {
@@ -67,7 +67,7 @@ fn clean_journal<S: Store>(
     until: u64,
 ) -> Result<Option<u64>, StoreError> {
     let id = journal.id;
-    let is_finished = journal.header.finished().is_some();
+    let is_finished = journal.header.final_state().is_some();
     let is_expired = journal.header.is_expired;
     let end = if is_finished {
         journal.header.next

@@ -28,9 +28,9 @@ pub(crate) fn on_completion<S: Store>(
     why: Why,
 ) -> Result<(), StoreError> {
     for position in messages.first..messages.end() {
-        let journal = OpenJournal::of(tx, RunId { queue, position })?;
+        let journal = OpenJournal::read_or_create(tx, RunId { queue, position })?;
         match why {
-            _ if journal.header.finished().is_some() => {}
+            _ if journal.header.final_state().is_some() => {}
             Why::Acknowledged => end(tx, journal, Entry::of(EntryKind::Completed))?,
             _ => {
                 let last = Entry {
@@ -61,8 +61,8 @@ pub(crate) fn end<S: Store>(
     journal.header.last = journal.append(tx, last)?;
     let header = &journal.header;
     let workflow = state(tx, id.queue)?;
-    *workflow.kept.of(ending) += 1;
-    *workflow.total.of(ending) += 1;
+    *workflow.kept.counter_for(ending) += 1;
+    *workflow.total.counter_for(ending) += 1;
     workflow.unread_signals += header.unread;
     let has_timer = workflow.expiry_ms != 0;
     let by_id = key::finished_id(id.queue, id_of(&header.id));
@@ -97,7 +97,7 @@ pub(crate) fn restart_retention<S: Store>(
 /// The key of a workflow run's row in the index of finished runs,
 /// [`crate::tables::Table::FinishedRun`].
 pub(crate) fn finished_run_key(id: RunId, header: &Journal) -> Key {
-    let section = header.finished().map_or(0, RunState::section);
+    let section = header.final_state().map_or(0, RunState::section);
     key::finished_run(id, section, !header.ended_ms)
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     let missing = || StoreError(format!("{queue:?} has a timer but no finished run"));
     let (_, position) = oldest_finished(&tx.rows, queue)?.ok_or_else(missing)?;
     let id = RunId { queue, position };
-    let mut journal = OpenJournal::stored(&tx.rows, id)?.ok_or_else(missing)?;
+    let mut journal = OpenJournal::read_existing(&tx.rows, id)?.ok_or_else(missing)?;
     let is_kept = journal.header.unread > journal.header.forwarded
         && cleanup::is_forwarding_stopped(tx, queue)?;
     tx.steps.push(Step {
@@ -164,7 +164,7 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     if row::get_u64(&tx.rows, &by_id)? == Some(position) {
         tx.rows.delete(&by_id)?;
     }
-    *state(tx, queue)?.kept.of(header.ending()) -= 1;
+    *state(tx, queue)?.kept.counter_for(header.ending()) -= 1;
     header.is_expired = true;
     header.stored_bytes = 0;
     journal.save(tx)?;

@@ -37,7 +37,7 @@ pub(crate) const STRAY_POSITION: u64 = 0;
 
 impl Journal {
     /// How the workflow run ended; `None` if it is unfinished.
-    pub(crate) fn finished(&self) -> Option<RunState> {
+    pub(crate) fn final_state(&self) -> Option<RunState> {
         match self.ending() {
             EntryKind::Completed => Some(RunState::Completed),
             EntryKind::Failed => Some(RunState::Failed),
@@ -88,7 +88,7 @@ pub(crate) fn read_header(rows: &impl Read, id: RunId) -> Result<Option<Journal>
 }
 
 /// The position of the latest finished workflow run with this id.
-pub(crate) fn finished(
+pub(crate) fn find_finished_run(
     rows: &impl Read,
     queue: QueueId,
     id: u128,
@@ -135,7 +135,7 @@ pub(crate) fn find(
     {
         return Ok(Some(at(position)));
     }
-    if let Some(position) = finished(rows, queue, id_of(id))? {
+    if let Some(position) = find_finished_run(rows, queue, id_of(id))? {
         return Ok(Some(at(position)));
     }
     match parse_implicit_id(id) {
@@ -214,7 +214,7 @@ pub(crate) struct OpenJournal {
 
 impl OpenJournal {
     /// Reads a workflow run's journal, if one is stored. The run may have expired.
-    pub(crate) fn stored(rows: &impl Read, id: RunId) -> Result<Option<Self>, StoreError> {
+    pub(crate) fn read_existing(rows: &impl Read, id: RunId) -> Result<Option<Self>, StoreError> {
         let found = row::get::<Journal>(rows, &key::journal(id))?;
         Ok(found.map(|header| Self {
             id,
@@ -224,8 +224,11 @@ impl OpenJournal {
     }
 
     /// Reads a workflow run's journal, or creates it from the run's message.
-    pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: RunId) -> Result<Self, StoreError> {
-        if let Some(stored) = Self::stored(&tx.rows, id)? {
+    pub(crate) fn read_or_create<S: Store>(
+        tx: &mut Tx<'_, S>,
+        id: RunId,
+    ) -> Result<Self, StoreError> {
+        if let Some(stored) = Self::read_existing(&tx.rows, id)? {
             return Ok(stored);
         }
         let workflow = state(tx, id.queue)?.clone();
@@ -389,6 +392,6 @@ pub(crate) fn wake<S: Store>(
         }
         _ => return Ok(()),
     }
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(())
 }

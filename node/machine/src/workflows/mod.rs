@@ -1,10 +1,11 @@
 //! Durable workflows (guarantee P16). Since version 7.
 //!
 //! A workflow is a queue with order `key`. A run is one of its messages, plus a [`journal`]. The
-//! lease is the right to execute the run, and a suspended run is a retrying message, which holds
-//! its key but no worker. Workers replay the journal; nothing here knows a workflow's code.
+//! worker that leases the message may execute the run. A suspended run is stored as a retrying
+//! message, so it blocks later runs of its key without occupying a worker. Workers replay the
+//! journal. The state machine does not know a workflow's code.
 //!
-//! `ops/workflows/` applies the parts of transactions.
+//! `ops/workflows/` applies the parts of a transaction that concern workflow runs.
 
 pub(crate) mod cleanup;
 pub(crate) mod end;
@@ -55,5 +56,5 @@ pub(crate) fn finish_entry<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreErro
     // subscription, and the command that caused an outcome could still be iterating over that
     // subscription.
     outcomes::deliver(tx, tx.capped_row_limit(WORKFLOW_ROWS_MIN))?;
-    cleanup::run(tx, tx.rows.touched() + WORKFLOW_ROWS_MIN)
+    cleanup::clean_journals(tx, tx.rows.touched() + WORKFLOW_ROWS_MIN)
 }

@@ -5,8 +5,8 @@
 //! finished with the message, the outcome waits in a row until the end of the entry. The outcome is
 //! then appended to the run's journal, or relayed to the run's partition.
 //!
-//! Outcomes have their own outbox and need no quota. Runs need them to finish and free space, so a
-//! full queue must not block them.
+//! Outcomes have their own outbox and need no quota. A run frees its space only when it finishes,
+//! and it cannot finish without its steps' outcomes. So a full queue must not block an outcome.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -184,7 +184,7 @@ fn outcome_from_report(mut address: ReturnAddress, report: Report) -> StepOutcom
 
 /// Stores a worker's result or failure for a message that is about to be acknowledged. Returns
 /// false unless the message is a workflow step.
-pub(crate) fn report<S: Store>(
+pub(crate) fn store_report<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     position: u64,
@@ -379,13 +379,13 @@ pub(crate) fn receive<S: Store>(
         position: caller.position,
     };
     if planted(Bug::OutcomeReachesLaterRun)
-        && journal::read_header(&tx.rows, id)?.is_none_or(|it| it.finished().is_some())
+        && journal::read_header(&tx.rows, id)?.is_none_or(|it| it.final_state().is_some())
     {
         let latest = runs::before(&tx.rows, super::sub_of(queue), u64::MAX)?;
         id.position = latest.map_or(0, |run| run.first);
     }
-    match OpenJournal::stored(&tx.rows, id)? {
-        Some(journal) if journal.header.finished().is_none() => journal.deliver(tx, entry),
+    match OpenJournal::read_existing(&tx.rows, id)? {
+        Some(journal) if journal.header.final_state().is_none() => journal.deliver(tx, entry),
         _ => Ok(()),
     }
 }

@@ -1,5 +1,5 @@
-//! Validates the settings of a workflow's queue. Refuses those that could lose a run, or let two
-//! runs with the same key overlap.
+//! Validates the settings of a workflow's queue. Refuses any setting that could lose a run, or
+//! could let two runs with the same key execute at once.
 
 use quorate_terms::workflows::{
     ATTEMPTS_DEFAULT, JOURNAL_BYTES_DEFAULT, JOURNAL_ENTRIES_DEFAULT, KEEP_RUNS_MS_DEFAULT,
@@ -44,7 +44,10 @@ impl Limits {
 
 /// Reads a queue's settings without charging the work budget, so that commands cost the same as in
 /// earlier versions.
-pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<QueueSettings, StoreError> {
+pub(crate) fn read_uncharged<S: Store>(
+    tx: &Tx<'_, S>,
+    id: QueueId,
+) -> Result<QueueSettings, StoreError> {
     Ok(match tx.loaded_queue(id) {
         Some(queue) => queue.settings,
         None => {
@@ -55,7 +58,7 @@ pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<QueueSettings,
     })
 }
 
-pub(crate) fn unsupported(field: &'static str, what: &str) -> Refusal {
+pub(crate) fn unsupported_error(field: &'static str, what: &str) -> Refusal {
     Refusal::Invalid {
         field,
         problem: format!("a workflow does not support {what}").into(),
@@ -63,13 +66,13 @@ pub(crate) fn unsupported(field: &'static str, what: &str) -> Refusal {
 }
 
 /// Refuses the unsupported feature `what` if the queue is a workflow.
-pub(crate) fn forbid(
+pub(crate) fn refuse_if_workflow(
     queue: &QueueSettings,
     field: &'static str,
     what: &str,
 ) -> Result<(), Refusal> {
     match queue.workflow() {
-        true => Err(unsupported(field, what)),
+        true => Err(unsupported_error(field, what)),
         false => Ok(()),
     }
 }
@@ -77,8 +80,8 @@ pub(crate) fn forbid(
 /// Refuses to remove a message if it is a workflow run. Removing it would skip the run's
 /// compensation, and leave no audit record.
 pub(crate) fn forbid_removal<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<(), Stop> {
-    Ok(forbid(
-        &of(tx, id)?,
+    Ok(refuse_if_workflow(
+        &read_uncharged(tx, id)?,
         "queue",
         "removing messages; use workflow cancel",
     )?)
@@ -88,7 +91,9 @@ fn refuse_first_unsupported<const N: usize>(
     all: [(bool, &'static str, &str); N],
 ) -> Result<(), Refusal> {
     let found = all.into_iter().find(|(is_given, ..)| *is_given);
-    found.map_or(Ok(()), |(_, field, what)| Err(unsupported(field, what)))
+    found.map_or(Ok(()), |(_, field, what)| {
+        Err(unsupported_error(field, what))
+    })
 }
 
 /// Checks that a workflow supports its queue's settings. For an update, call after merging in the

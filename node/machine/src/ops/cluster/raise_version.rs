@@ -1,5 +1,6 @@
 //! Raises the cluster's active format version. The leader must verify that every member supports
-//! the new version before proposing this; a build that does not support it stops at the entry.
+//! the new version before it proposes the command. A member that lacks support stops applying the
+//! log at that entry.
 
 use crate::command::{Layout, RaiseVersion};
 use crate::error::Done;
@@ -16,7 +17,7 @@ pub(crate) fn raise_version<S: Store>(tx: &mut Tx<'_, S>, command: RaiseVersion)
         tx.rows.put(&key::version(), row::of_u32(command.to))?;
     }
     if active < versions::JOINS && command.to >= versions::JOINS {
-        crate::log::size::schedule_upgrade(tx)?;
+        crate::log::size::schedule_measuring_logs(tx)?;
     }
     if command.voters > 0 && tx.rows.get(&key::layout())?.is_none() {
         let layout = Layout {

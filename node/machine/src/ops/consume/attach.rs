@@ -70,15 +70,15 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
             row.standby = standby;
         }
     })?;
-    standby::elect(tx, sub)?;
-    tx.touch(sub);
+    standby::choose_active_consumer(tx, sub)?;
+    tx.mark_for_assignment(sub);
     let generation = tx.consumer(consumer)?.generation;
     tx.effects.push(Effect::Attached {
         consumer,
         generation,
         session_timeout_ms,
     });
-    let held = runs::held(&tx.rows, sub, consumer, 0, u64::MAX)?;
+    let held = runs::held_by(&tx.rows, sub, consumer, 0, u64::MAX)?;
     let attached = Attached {
         consumer,
         generation,
@@ -142,7 +142,7 @@ fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Resul
         Role::Shared | Role::Exclusive if sub.exclusive && before != Some(Role::Exclusive) => {
             "an exclusive consumer"
         }
-        Role::Exclusive if sub.active() > own => "consumers",
+        Role::Exclusive if sub.non_passive_consumers() > own => "consumers",
         _ => return Ok(()),
     };
     Err(Refusal::InUse {

@@ -143,7 +143,7 @@ pub(crate) fn cancel_in_sub<S: Store>(
     } else {
         0
     };
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     trace::record(tx, sub, &part, EventKind::Cancelled, "")?;
     remove_and_complete(tx, sub, run, position, position + 1, Why::Cancelled)?;
     if lane != 0 {

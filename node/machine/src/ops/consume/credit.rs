@@ -19,7 +19,7 @@ pub(crate) fn credit<S: Store>(tx: &mut Tx<'_, S>, command: Credit) -> Done {
             row.away = command.away;
         }
     })?;
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(Reply::Done)
 }
 

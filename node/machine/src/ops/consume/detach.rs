@@ -16,11 +16,11 @@ pub(crate) fn detach<S: Store>(tx: &mut Tx<'_, S>, command: Detach) -> Done {
     let was_active = tx.consumer(command.consumer)?.role() != crate::command::Role::Passive;
     session_end::begin(tx, sub, command.consumer, command.died)?;
     following::remove_consumer(tx, command.consumer)?;
-    standby::elect(tx, sub)?;
+    standby::choose_active_consumer(tx, sub)?;
     tx.effects.push(Effect::Ended {
         consumer: command.consumer,
     });
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     crate::ops::queues::lifetime::update_lifetime(tx, sub.queue, was_active)?;
     Ok(Reply::Done)
 }

@@ -172,7 +172,7 @@ impl Range {
         let mut parts = Vec::new();
         let mut refused = Vec::new();
         let mut at = self.first;
-        for run in runs::held(&tx.rows, sub, consumer, self.first, self.end)? {
+        for run in runs::held_by(&tx.rows, sub, consumer, self.first, self.end)? {
             let from = run.first.max(self.first);
             let to = run.end().min(self.end);
             let State::Leased { first_token, .. } = run.state else {

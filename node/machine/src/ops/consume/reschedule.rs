@@ -45,7 +45,7 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     shift_due_time_and_expiry(tx, queue, position, deliver_at_ms)?;
     for (sub, run) in found {
         let part = runs::take(tx, sub, &run, position, position + 1)?;
-        tx.touch(sub);
+        tx.mark_for_assignment(sub);
         if deliver_at_ms <= tx.now_ms {
             make_ready(tx, sub, part)?;
         } else {

@@ -65,7 +65,7 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
             }
         }
     }
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     let revoked = tx.effects[before..]
         .iter()
         .filter_map(|effect| match effect {
@@ -116,7 +116,7 @@ pub(crate) fn apply_range<S: Store>(
             sub,
             &part,
             trace_event_kind(range.outcome),
-            failures::split(tx.version, reason).0,
+            failures::split_stack_trace(tx.version, reason).0,
         )?;
         match range.outcome {
             Outcome::Ack => {

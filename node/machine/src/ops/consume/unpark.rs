@@ -1,5 +1,5 @@
-//! Redrives or discards parked messages: immediately if there are few, otherwise as a job that
-//! ticks continue.
+//! Redrives or discards parked messages. A few messages are handled at once. For more, the command
+//! starts a background job, which later ticks continue.
 //!
 //! A job visits the ranges of parked messages in position order. If it also covers parked message
 //! keys, it visits those next.
@@ -108,7 +108,7 @@ pub(crate) fn resume_job<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Resul
     } else {
         store_job(tx, id, &job)?;
     }
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(())
 }
 
@@ -162,7 +162,7 @@ fn store_job<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), Sto
 /// progress if the job's rate limit allows. Returns true if the job is complete.
 fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError> {
     let id = sub_of(job);
-    tx.touch(id);
+    tx.mark_for_assignment(id);
     let mut begun = false;
     while job.lane.is_none() {
         let limit = next_batch_limit(tx, job, begun)?;

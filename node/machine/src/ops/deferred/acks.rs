@@ -1,5 +1,5 @@
-//! Deferred acknowledgements. Each is checked against its lease in command order; adjacent ones are
-//! written as one range.
+//! Buffers the acknowledgements of a Raft entry, to write them together. Each is checked against
+//! its lease in command order. Acknowledgements of adjacent messages are then written as one range.
 
 use std::collections::BTreeMap;
 
@@ -121,7 +121,7 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             let part = runs::take(tx, sub, &run, from, to)?;
             tx.sub(sub)?.counts.acknowledged += part.count;
             complete_leased(tx, sub, &part, Why::Acknowledged)?;
-            tx.touch(sub);
+            tx.mark_for_assignment(sub);
             run = run.part(to, run.end());
         }
     }

@@ -182,6 +182,6 @@ pub(super) fn settle<S: Store>(
         }
     }
     acks::push(tx, acks);
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(Some(Reply::Settled(Settled::default())))
 }

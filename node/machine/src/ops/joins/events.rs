@@ -7,8 +7,8 @@
 //! timer shortly before it is due, and relays the message there.
 //!
 //! The timer for another partition's message must not count against this partition's limits or
-//! retention. If the queue has either, no timer is stored. The event's record then holds the
-//! message, and stands in for the timer in statuses, cancels and purges.
+//! retention. If the queue has limits or retention, no timer is stored. The event's record then
+//! holds the message. Status lookups, cancels and purges use that record instead of the timer.
 
 use quorate_terms::joins::{EVENT_HEADER, NO_EVENT, TIMEOUT_HEADER};
 
@@ -280,7 +280,11 @@ fn stored_message<S: Store>(
 ) -> Result<Message, StoreError> {
     let chunk = chunk::containing(&tx.rows, queue, position)?;
     let body = chunk::body(&tx.rows, queue, &chunk)?;
-    Ok(decode(chunk.stretch(&body, position, position + 1)?))
+    Ok(decode(chunk.encoded_messages(
+        &body,
+        position,
+        position + 1,
+    )?))
 }
 
 /// Times out a wait for an event: cancels its timer, and sends its message to the partition where

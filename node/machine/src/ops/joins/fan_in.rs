@@ -92,13 +92,17 @@ pub(super) fn time_out<S: Store>(
     children: Children,
     timeout: &Continuation,
 ) -> Result<Record, Stop> {
-    let missing: Vec<String> = children.missing().iter().map(u32::to_string).collect();
+    let missing: Vec<String> = children
+        .first_missing_indexes()
+        .iter()
+        .map(u32::to_string)
+        .collect();
     let more = if missing.len() < children.remaining as usize {
         ", ..."
     } else {
         ""
     };
-    let done = children.done();
+    let done = children.done_count();
     let state = format!(
         "{done} of {} done; missing: {}{more}",
         children.of,

@@ -60,7 +60,7 @@ impl Home {
 
     /// A template for this partition's outboxes to other partitions. It has only the fields that
     /// they all share; the caller fills in the rest.
-    pub(super) fn outbox(&self) -> Transit {
+    pub(super) fn outbox_template(&self) -> Transit {
         Transit {
             namespace: self.namespace.clone(),
             source: self.partition,
@@ -139,7 +139,7 @@ impl Home {
         let outbox = Transit {
             queue: queue.into(),
             cargo: Cargo::Unplaced.into(),
-            ..self.outbox()
+            ..self.outbox_template()
         };
         let is_behind = self.is_accepted && tx.rows.get(&key::transit(self.id, &outbox))?.is_some();
         let stored = match self.queue(&tx.rows, queue)? {

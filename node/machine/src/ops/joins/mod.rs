@@ -153,7 +153,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     let to = Transit {
         target: join.home,
         cargo: Cargo::Joins.into(),
-        ..here.outbox()
+        ..here.outbox_template()
     };
     transit::check_capacity(tx, here.id, &to, None)?;
     let placed = with_own_partition(tx, here, join)?;

@@ -141,7 +141,7 @@ fn relay<S: Store>(
     }
     let to = Transit {
         cargo: Cargo::Joins.into(),
-        ..here.outbox()
+        ..here.outbox_template()
     };
     transit::check_capacity(tx, id, &to, None)?;
     Ok(push_to_outbox(

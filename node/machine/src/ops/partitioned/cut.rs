@@ -124,7 +124,7 @@ pub(crate) fn release_if_drained<S: Store>(
     };
     let sent = tx.atomically(|tx| {
         if release_finished(tx, queue)? {
-            let definition = definitions::of(tx, queue, &row.name)?;
+            let definition = definitions::build_definition(tx, queue, &row.name)?;
             partition_queue::send(tx, queue.namespace, &row.namespace, definition, row.count)?;
         }
         Ok(())
@@ -154,7 +154,7 @@ pub(super) fn adopt_delivery_hold<S: Store>(
     if !planted(Bug::TokensRestartAtCut) {
         sub.next_token = sub.next_token.max(wanted.token_floor);
     }
-    tx.touch(id);
+    tx.mark_for_assignment(id);
     // Restart the timer that checks whether the messages from before the partitioning are finished.
     // Partition 0 takes settings from another partition only after a restore, and the restore may
     // have lost that timer.

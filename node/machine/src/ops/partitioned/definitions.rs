@@ -20,7 +20,7 @@ use crate::{lookup, routes};
 
 /// Collects a partitioned queue's settings and subscriptions, to relay to its other partitions. For
 /// a deleted queue, the result has 0 partitions.
-pub(crate) fn of<S: Store>(
+pub(crate) fn build_definition<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     name: &str,
@@ -131,7 +131,7 @@ pub(crate) fn adopt<S: Store>(
     // A restored partition can have an earlier queue or subscription of the same name. A difference
     // in an immutable setting shows that partition 0 has since deleted and recreated it.
     let routes = found
-        .map(|id| routes::of(&tx.rows, id))
+        .map(|id| routes::read_routes(&tx.rows, id))
         .transpose()?
         .unwrap_or_default();
     if let Some(id) = found {
@@ -234,7 +234,7 @@ fn adopt_subs<S: Store>(
     wanted: Vec<SubDefinition>,
     priorities: bool,
 ) -> Result<(), Stop> {
-    let mut old = of(tx, id, name)?.subs;
+    let mut old = build_definition(tx, id, name)?.subs;
     let identity = |sub: &SubDefinition| {
         (
             sub.name.clone(),

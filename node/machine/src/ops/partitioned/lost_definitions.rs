@@ -42,7 +42,7 @@ pub(crate) fn receive<S: Store>(
         Some((id, row))
             if at == Some(0) && sent.answers == row.defined && sent.known > row.known =>
         {
-            let own = definitions::of(tx, id, &name)?;
+            let own = definitions::build_definition(tx, id, &name)?;
             let known = sent.known;
             // Use the highest possible `origin` (queue id), so that this definition can replace a
             // queue whose immutable settings differ.
@@ -60,7 +60,7 @@ pub(crate) fn receive<S: Store>(
                 new.known = known;
                 new.defined = row.defined;
             }
-            let all = definitions::of(tx, id, &name)?;
+            let all = definitions::build_definition(tx, id, &name)?;
             let targets_end = all.partitions.max(all.key_partitions);
             send(tx, space, plain, all, targets_end)
         }
@@ -68,14 +68,14 @@ pub(crate) fn receive<S: Store>(
         Some((id, row))
             if sent.partitions > 0 && sent.known < row.defined && row.defined < sent.lost_below =>
         {
-            let own = definitions::of(tx, id, &name)?;
+            let own = definitions::build_definition(tx, id, &name)?;
             // This partition has a newer definition of the queue, which partition 0 has lost. Keep
             // that definition's relay number until partition 0 has recovered the definition.
             definitions::adopt(tx, namespace, apply_change(own, sent))?;
             let answer = Definition {
                 known: row.defined,
                 answers: number,
-                ..definitions::of(tx, id, &name)?
+                ..definitions::build_definition(tx, id, &name)?
             };
             send_definition_to(tx, space, plain, row.own, &answer, 1).map(drop)
         }
@@ -164,7 +164,10 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
         log.configs
             .extend(after.configs.iter().filter(is_changed).cloned());
     }
-    queue.retain = own.log.as_ref().map_or(queue.retain, LogSettings::retain);
+    queue.retain = own
+        .log
+        .as_ref()
+        .map_or(queue.retain, LogSettings::retention_policy);
     own.queue = settings::resolve_queue(&queue).unwrap_or(own.queue);
     Definition {
         origin: sent.origin,

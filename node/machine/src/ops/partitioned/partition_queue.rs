@@ -84,7 +84,7 @@ pub(crate) fn set_partition_count<S: Store>(
         partitions,
         id.queue,
     )?;
-    let mut definition = definitions::of(tx, id, &create.name)?;
+    let mut definition = definitions::build_definition(tx, id, &create.name)?;
     definition.used_partitions = definition.used_partitions.min(before);
     check_partitionable(tx, id, &definition)?;
     if lacks_partitions {
@@ -159,7 +159,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
             // would start over.
             return Ok(None);
         }
-        let mut before = definitions::of(tx, id, &name)?;
+        let mut before = definitions::build_definition(tx, id, &name)?;
         let has_workers = matches!(&op, Op::CreateSub(one) if !one.is_share_group);
         let reply = op.apply(tx)?;
         cut::hold_back_new_subs(tx, id, &before)?;
@@ -168,7 +168,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         } else {
             partitions
         };
-        let mut after = definitions::of(tx, id, &name)?;
+        let mut after = definitions::build_definition(tx, id, &name)?;
         if after.partitions > 0 {
             check_partitionable(tx, id, &after)?;
         }
@@ -243,7 +243,7 @@ fn check_partitionable<S: Store>(
         ready_limit,
         dead_letter,
         ..
-    } = options::of(tx, id)?.unwrap_or_default().options;
+    } = options::read_options(tx, id)?.unwrap_or_default().options;
     if auto_delete
         || expires_ms != 0
         || single_active

@@ -23,7 +23,7 @@ pub(crate) fn avoid_partitions<S: Store>(tx: &mut Tx<'_, S>, command: AvoidParti
 /// Chooses the next partition in round-robin order that is neither down nor stalled. Skips the
 /// local partition if `is_own_full`. If none qualifies, returns the local partition, which can
 /// refuse the messages at once. Messages for another partition would be left waiting in an outbox.
-pub(crate) fn choose<S: Store>(
+pub(crate) fn choose_partition<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
     row: &Partitioning,

@@ -101,7 +101,7 @@ pub(crate) fn choose_partitions<S: Store>(
             None => partitions::of_message(&message.key, &message.id, *count),
         };
         if rotates && home.is_none() && homes.rotated.is_none() {
-            homes.rotated = Some(rotation::choose(tx, queue, row, is_own_full)?);
+            homes.rotated = Some(rotation::choose_partition(tx, queue, row, is_own_full)?);
         }
         homes.each.push(home.or(homes.rotated).unwrap_or(*own));
     }
@@ -150,7 +150,7 @@ pub(crate) fn plan<S: Store>(
     let bytes = &if stays_whole {
         messages.bytes.clone()
     } else {
-        messages.plain(tx)?
+        messages.uncompressed_bytes(tx)?
     };
     for (target, some) in numbers {
         let mut parcel = build_parcel(Messages { bytes, ..messages });
@@ -283,7 +283,7 @@ pub(crate) fn relay_to_partition_zero<S: Store>(
     messages: Messages<'_>,
 ) -> Result<(), Stop> {
     let parcel = build_parcel(Messages {
-        bytes: &messages.plain(tx)?,
+        bytes: &messages.uncompressed_bytes(tx)?,
         ..messages
     });
     let stored = StoredParcel {

@@ -1,8 +1,9 @@
 //! Appends messages to a queue: deduplicates them, checks capacity and writes the rows.
 //!
-//! Messages sent together form one chunk, whose bytes are a slice of the entry; a duplicate in the
-//! middle therefore splits the chunk. Messages that need their own rows are also split into several
-//! chunks, because those rows are all deleted together with their chunk.
+//! Messages that are sent together form one chunk (stored batch), whose bytes are a slice of the
+//! Raft entry. Skipping a duplicate in the middle therefore splits the chunk. A large batch is also
+//! split if each message needs index rows. Those rows are deleted together with their chunk, so a
+//! smaller chunk bounds the cost of that deletion.
 
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
@@ -76,8 +77,10 @@ pub(crate) fn plan<'a, S: Store>(
         let split = split::plan(tx, queue, messages, is_own_full)?.map(Box::new);
         let admitted = match &split {
             Some(split) if split.local.lengths.is_empty() => Ok(Vec::new()),
-            Some(split) => admit(tx, queue, messages.with_parcel(&split.local)),
-            None => admit(tx, queue, messages),
+            Some(split) => {
+                deduplicate_and_check_capacity(tx, queue, messages.with_parcel(&split.local))
+            }
+            None => deduplicate_and_check_capacity(tx, queue, messages),
         };
         let may_rotate =
             tx.version >= JOINS && split.as_ref().is_some_and(|split| split.rotated.is_some());
@@ -104,7 +107,7 @@ pub(crate) fn plan<'a, S: Store>(
 
 /// Finds the messages of a batch whose ids the queue already has, and checks that there is space
 /// for the rest. Returns the duplicates' existing positions ([`Plan::known`]).
-fn admit<S: Store>(
+fn deduplicate_and_check_capacity<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     messages: Messages<'_>,
@@ -121,7 +124,7 @@ fn admit<S: Store>(
                 }
             })
             .collect();
-        known = ids::resolve(tx, queue, &ids)?;
+        known = ids::find_duplicates(tx, queue, &ids)?;
     }
     let fresh = |all: &[u32]| -> Vec<u32> {
         let is_fresh = |(at, _): &(usize, &u32)| known.get(*at).is_none_or(Option::is_none);
@@ -219,7 +222,7 @@ fn write_chunks<S: Store>(
     // Skipping duplicates can split compressed blocks, so decompress first.
     let is_cut = known.iter().any(Option::is_some) && known.iter().any(Option::is_none);
     let plain = if is_cut {
-        Some(messages.plain(tx)?)
+        Some(messages.uncompressed_bytes(tx)?)
     } else {
         None
     };

@@ -297,7 +297,10 @@ fn save_appender<S: Store>(
 }
 
 /// Forgets a producer that has been idle for long enough, unless it has an open transaction.
-pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
+pub(crate) fn expire_idle_producer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    timer: &[u8],
+) -> Result<(), StoreError> {
     let mut fields = Fields::of(timer);
     let producer = fields.appender()?;
     let id = fields.queue()?;

@@ -19,7 +19,7 @@ use crate::tables::QueueId;
 use crate::tables::row::{Link, Partitioning};
 use crate::transit::Placing;
 use crate::tx::Tx;
-use crate::workflows::settings::unsupported;
+use crate::workflows::settings::unsupported_error;
 
 /// A batch for a queue: the encoded lengths, the concatenated bytes, and the union of the messages'
 /// attributes.
@@ -94,7 +94,7 @@ impl<'a> Messages<'a> {
     }
 
     /// The uncompressed bytes, for a batch that has to be split.
-    pub(crate) fn plain<S: Store>(&self, tx: &Tx<'_, S>) -> Result<Bytes, StoreError> {
+    pub(crate) fn uncompressed_bytes<S: Store>(&self, tx: &Tx<'_, S>) -> Result<Bytes, StoreError> {
         if self.is_compressed() {
             tx.rows.charge_rows(self.size() / LONG_ROW_BYTES as u64);
         }
@@ -185,7 +185,7 @@ impl<'a> Messages<'a> {
                 .is_some_and(|(given, home)| given != home)
         };
         match self.attributes & KEYED != 0 && self.heads().any(is_misplaced) {
-            true => Err(unsupported(
+            true => Err(unsupported_error(
                 "partition",
                 "a run outside the partition of its key",
             )),
@@ -195,10 +195,13 @@ impl<'a> Messages<'a> {
 
     fn check_workflow_input_sizes(&self) -> Result<(), Refusal> {
         if self.attributes & DELAYED != 0 {
-            return Err(unsupported("delay_ms", "a delayed start; sleep in the run"));
+            return Err(unsupported_error(
+                "delay_ms",
+                "a delayed start; sleep in the run",
+            ));
         }
         if self.attributes & EXPIRES != 0 {
-            return Err(unsupported("ttl_ms", "a time to live"));
+            return Err(unsupported_error("ttl_ms", "a time to live"));
         }
         if !self.may_exceed_input_limit() {
             return Ok(());

@@ -27,7 +27,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     let resolved = resolve_sub(&queue_settings, &command.settings, filter)?;
     let name_key = key::queue_name(namespace, name);
     if let Some(id) = lookup::find_queue(&tx.rows, namespace, name)? {
-        if routes::of(&tx.rows, id)? != command.routes {
+        if routes::read_routes(&tx.rows, id)? != command.routes {
             return Err(Refusal::QueueExists(command.name.clone()).into());
         }
         return check_same_settings(tx, id, command, queue_settings, resolved, filter);
@@ -123,7 +123,7 @@ fn check_same_settings<S: Store>(
     let known: Option<Filter> = row::get(&tx.rows, &key::filter(sub))?;
     let same = tx.sub(sub)?.settings == settings
         && known.as_ref() == filter
-        && forward::of(&tx.rows, sub)? == command.forward;
+        && forward::read_rules(&tx.rows, sub)? == command.forward;
     let row = tx.queue(id)?;
     let queue = queue.with_omitted_from(&row.settings);
     if !same || row.settings != queue {

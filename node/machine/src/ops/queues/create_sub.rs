@@ -14,7 +14,7 @@ use crate::tables::row::{self, Sub};
 use crate::tables::{QueueId, SubId, chunk, key};
 use crate::tx::Tx;
 use crate::work::Kind;
-use crate::workflows::settings::{forbid, resolve_sub};
+use crate::workflows::settings::{refuse_if_workflow, resolve_sub};
 use crate::{quotas, settings, workflows};
 
 pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> Done {
@@ -22,13 +22,13 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
     let name = Name::of("name", &command.name)?;
     let filter = filter::check(command.filter.as_ref())?;
     let resolved = resolve_sub(
-        &workflows::settings::of(tx, queue)?,
+        &workflows::settings::read_uncharged(tx, queue)?,
         &command.settings,
         filter,
     )?;
     if let Ok(sub) = lookup::sub(&tx.rows, queue, &command.name) {
         let known: Option<Filter> = row::get(&tx.rows, &key::filter(sub))?;
-        let forwards = forward::of(&tx.rows, sub)?;
+        let forwards = forward::read_rules(&tx.rows, sub)?;
         if tx.sub(sub)?.settings != resolved
             || known.as_ref() != filter
             || forwards != command.forward
@@ -42,7 +42,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
     }
     forward::check_targets(tx, queue.namespace, &command.forward)?;
     let row = tx.queue(queue)?;
-    forbid(&row.settings, "name", "further subscriptions")?;
+    refuse_if_workflow(&row.settings, "name", "further subscriptions")?;
     settings::check_priorities("order", &row.settings, resolved.order())?;
     if row.subs.len() >= SUBSCRIPTIONS_MAX {
         let limit = SUBSCRIPTIONS_MAX as u64;
@@ -175,7 +175,7 @@ pub(crate) fn position_of<S: Store>(
 ) -> Result<u64, Stop> {
     let next = tx.queue(queue)?.next_position;
     let trimmed_to = tx.queue(queue)?.log.map_or(0, |log| log.start.min(next));
-    let first = chunk::from(&tx.rows, queue, 0)?
+    let first = chunk::first_from(&tx.rows, queue, 0)?
         .map_or(next, |chunk| chunk.first)
         .max(trimmed_to);
     let position = match StartKind::try_from(start.kind) {

@@ -1,6 +1,6 @@
-//! Deletes a queue. Its names are removed and its consumer sessions become unusable immediately.
-//! The sessions are cleaned up within the entry's work budget. Later ticks remove the remaining
-//! sessions, and the queue's messages and leases.
+//! Deletes a queue. The command immediately removes the queue's names, and makes its consumer
+//! sessions unusable. The sessions are cleaned up within the entry's work budget. Later ticks
+//! remove the remaining sessions, and the queue's messages and leases.
 
 use crate::command::{DeleteQueue, RemoveQueue};
 use crate::error::Done;
@@ -33,7 +33,7 @@ pub(crate) fn remove_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveQueue) 
             queue: id,
             sub: *sub,
         })?;
-        has_consumers |= sub.active() > 0;
+        has_consumers |= sub.non_passive_consumers() > 0;
         has_messages |= sub.length(&queue) > sub.parked + sub.leased;
     }
     let obstacles = [

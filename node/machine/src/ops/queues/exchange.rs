@@ -48,7 +48,7 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
                 command.name.len() + command.exchange.encoded_len(),
             )?,
             exchange: command.exchange.clone(),
-            owner: owner::current(tx, &command.namespace),
+            owner: owner::current_owner(tx, &command.namespace),
         };
         tx.put_message(
             &key::exchange(namespace, Name::queue("name", &command.name)?),
@@ -71,7 +71,7 @@ fn update_exchange<S: Store>(
     row.owner = match row.exchange.alternate == command.exchange.alternate {
         true if row.owner.is_none() => None,
         true => owner::with_earlier_owners(tx, &command.namespace, row.owner.as_ref())?,
-        false => owner::current(tx, &command.namespace),
+        false => owner::current_owner(tx, &command.namespace),
     };
     row.exchange.alternate = command.exchange.alternate.clone();
     row.exchange.labels = command.exchange.labels.clone();
@@ -180,7 +180,7 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
                 FAN_OUT_MAX,
             ),
         ] {
-            let count = counts::of(tx, &prefix)?;
+            let count = counts::count_bindings(tx, &prefix)?;
             check_below_limit(what, count, exchanges::binding_limit(tx.version, limit))?;
             counted.push((prefix, count));
         }

@@ -29,10 +29,10 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
         let existing =
             lookup::whole_queue(tx.rows.uncharged_store(), &create.namespace, &create.name);
         let queue = match existing {
-            Ok((id, _)) => settings::of(tx, id)?,
+            Ok((id, _)) => settings::read_uncharged(tx, id)?,
             Err(_) => create.queue,
         };
-        settings::forbid(&queue, "options", "AMQP queue options")?;
+        settings::refuse_if_workflow(&queue, "options", "AMQP queue options")?;
     }
     let id = match lookup::queue(&tx.rows, &create.namespace, &create.name) {
         Err(Stop::Refused(Refusal::UnknownQueue(_))) if !replace => {
@@ -40,7 +40,7 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
             let id = lookup::queue(&tx.rows, &create.namespace, &create.name)?;
             if *options != QueueOptions::default() {
                 let name = create.name.clone();
-                let owner = owner::current(tx, &create.namespace);
+                let owner = owner::current_owner(tx, &create.namespace);
                 let default = store_options(
                     tx,
                     id,
@@ -76,7 +76,7 @@ fn redeclare<S: Store>(
         options,
         replace,
     } = command;
-    let mut row = options::of(tx, id)?.unwrap_or_else(|| Options {
+    let mut row = options::read_options(tx, id)?.unwrap_or_else(|| Options {
         name: create.name.clone(),
         ..Options::default()
     });
@@ -85,7 +85,7 @@ fn redeclare<S: Store>(
         return Ok(());
     }
     if !is_same {
-        row.owner = owner::current(tx, &create.namespace);
+        row.owner = owner::current_owner(tx, &create.namespace);
     } else if row.owner.is_some() {
         row.owner =
             owner::with_earlier_owners(tx, &create.namespace, row.owner.as_ref())?.or(row.owner);
@@ -147,12 +147,12 @@ pub(crate) fn update_lifetime<S: Store>(
     if tx.version < crate::versions::EXCHANGES {
         return Ok(());
     }
-    let Some(row) = options::of(tx, id)? else {
+    let Some(row) = options::read_options(tx, id)? else {
         return Ok(());
     };
     let mut is_consumed = false;
     for sub in tx.queue(id)?.subs.clone() {
-        is_consumed |= tx.sub(SubId { queue: id, sub })?.active() > 0;
+        is_consumed |= tx.sub(SubId { queue: id, sub })?.non_passive_consumers() > 0;
     }
     if row.options.auto_delete && had_consumer && !is_consumed {
         return delete_unused(tx, id, row);
@@ -198,7 +198,7 @@ fn expire_after<S: Store>(
 /// Deletes an unused queue whose deadline has passed.
 pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::Fields::of(deadline).queue()?;
-    let Some(row) = options::of(tx, id)? else {
+    let Some(row) = options::read_options(tx, id)? else {
         return Ok(());
     };
     tx.steps.push(Step {

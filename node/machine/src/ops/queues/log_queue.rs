@@ -133,11 +133,11 @@ pub(crate) fn configure<S: Store>(
             ..Log::default()
         })
         .compaction = settings.compaction;
-    let before = std::mem::replace(&mut queue.settings.retain, settings.retain());
+    let before = std::mem::replace(&mut queue.settings.retain, settings.retention_policy());
     log::size::configure(tx, id)?;
     // Since version 7, settings other than the retention limits also affect which bytes count
     // towards those limits.
-    if before != settings.retain() || tx.version >= JOINS {
+    if before != settings.retention_policy() || tx.version >= JOINS {
         sweep::apply_settings(tx, id)?;
     }
     compact::schedule(tx, id, tx.now_ms)

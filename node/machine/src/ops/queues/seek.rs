@@ -23,7 +23,7 @@ use crate::workflows::{outcomes, settings};
 
 pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
     let id = find(tx, &command.namespace, &command.queue, &command.name)?;
-    settings::forbid(&settings::of(tx, id.queue)?, "queue", "seeking")?;
+    settings::refuse_if_workflow(&settings::read_uncharged(tx, id.queue)?, "queue", "seeking")?;
     let position = position_of(tx, id.queue, &command.to)?;
     let name = Name::or_default("name", &command.name)?;
     let next = tx.queue(id.queue)?.next_position;
@@ -43,13 +43,13 @@ pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
     }
     following::start_migration(tx, new)?;
     start_scan(tx, new)?;
-    tx.touch(new);
+    tx.mark_for_assignment(new);
     Ok(Reply::Sought { position })
 }
 
 pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
-    settings::forbid(
+    settings::refuse_if_workflow(
         &tx.queue(queue)?.settings,
         "queue",
         "purging; cancel its runs",
@@ -167,7 +167,7 @@ fn migrate_lease<S: Store>(
         })?;
     }
     runs::write(tx, new, run)?;
-    runs::count(tx, new, run)?;
+    runs::add_to_counters(tx, new, run)?;
     if run.noted {
         failures::migrate(tx, old, new, run.first, run.end())?;
     }
@@ -176,7 +176,7 @@ fn migrate_lease<S: Store>(
     let sub = tx.sub(new)?;
     sub.bytes_done = sub.bytes_done.saturating_sub(bytes);
     if let (true, Some((consumer, _))) = (sub.is_keyed(), run.lease(new)) {
-        for (position, lane) in lanes::of(&tx.rows, old.queue, run.first, run.end())? {
+        for (position, lane) in lanes::lanes_in_range(&tx.rows, old.queue, run.first, run.end())? {
             if lane != 0 {
                 lanes::add_lease(tx, LaneId { sub: new, lane }, position, consumer)?;
             }

@@ -44,6 +44,6 @@ pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptio
         true => tx.put_message(&key::sub_options(id), &new)?,
         false => tx.rows.delete(&key::sub_options(id))?,
     }
-    tx.touch(id);
+    tx.mark_for_assignment(id);
     Ok(Reply::Done)
 }

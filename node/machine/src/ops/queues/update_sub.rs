@@ -15,7 +15,11 @@ use crate::workflows::settings;
 pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> Done {
     let id = find(tx, &command.namespace, &command.queue, &command.name)?;
     let filter = filter::check(command.filter.as_ref())?;
-    let resolved = settings::resolve_sub(&settings::of(tx, id.queue)?, &command.settings, filter)?;
+    let resolved = settings::resolve_sub(
+        &settings::read_uncharged(tx, id.queue)?,
+        &command.settings,
+        filter,
+    )?;
     let sub = tx.sub(id)?;
     check_revision(command.revision, sub.revision)?;
     for (field, same) in [
@@ -37,7 +41,7 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
     let same = sub.settings == resolved;
     let filter_key = key::filter(id);
     let known: Option<Filter> = row::get(&tx.rows, &filter_key)?;
-    let forwards = forward::of(&tx.rows, id)? == command.forward;
+    let forwards = forward::read_rules(&tx.rows, id)? == command.forward;
     if same && forwards && known.as_ref() == filter {
         return Ok(Reply::Updated {
             revision: tx.sub(id)?.revision,
@@ -76,7 +80,7 @@ pub(crate) fn pause<S: Store>(tx: &mut Tx<'_, S>, command: &Pause) -> Done {
         sub.paused = command.paused;
         sub.paused_ms = if command.paused { now_ms } else { 0 };
     }
-    tx.touch(id);
+    tx.mark_for_assignment(id);
     Ok(Reply::Done)
 }
 

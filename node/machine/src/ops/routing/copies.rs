@@ -111,7 +111,7 @@ impl Copies {
             *self = Self::of_batch(
                 self.namespace,
                 Messages {
-                    bytes: &batch.plain(tx)?,
+                    bytes: &batch.uncompressed_bytes(tx)?,
                     ..batch
                 },
             );
@@ -284,7 +284,7 @@ impl Copies {
         let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
         self.compressed
             .as_deref()
-            .map_or_else(plain, crate::compression::total) as u64
+            .map_or_else(plain, crate::compression::sum_lengths) as u64
     }
 
     /// Stores the messages in a reference-counted row, so that later Raft entries can finish the

@@ -212,7 +212,7 @@ fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, S
     if tx.find_queue(of.source())?.is_none() {
         return Ok(false);
     }
-    let labels = options::of(tx, of.source())?
+    let labels = options::read_options(tx, of.source())?
         .unwrap_or_default()
         .options
         .labels;

@@ -1,8 +1,10 @@
-//! Continues a fan-out in later entries, when its queues exceed one entry's work budget.
+//! Continues a fan-out in later Raft entries, if it has too many target queues for one entry's work
+//! budget.
 //!
-//! The messages are staged once, and an outbox lists the queues that have not got them yet. Dead
-//! letters use their source queue's outbox, and publishes use the namespace's. A queue that cannot
-//! accept its copies gets an outbox of its own, so that it does not hold up the others.
+//! The messages are stored once, in a shared row. An outbox lists the queues that have not received
+//! them yet. Dead letters use their source queue's outbox, and publishes use the namespace's. A
+//! queue that cannot accept its copies gets an outbox of its own, so that it does not hold up the
+//! others.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -64,7 +66,10 @@ pub(crate) fn fan_out_template(of: &Unsent, number: usize) -> Unsent {
 
 /// Describes a namespace's unfinished fan-outs of published messages. Returns the number of copies
 /// that later Raft entries must still store, and the id of the oldest such fan-out.
-pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
+pub(crate) fn read_backlog(
+    rows: &impl Read,
+    namespace: u32,
+) -> Result<Option<(u64, u64)>, StoreError> {
     let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&publish_template(namespace)))? else {
         return Ok(None);
     };

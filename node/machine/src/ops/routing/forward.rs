@@ -1,6 +1,7 @@
-//! Publishes forwarded copies and dead letters after an entry's commands, in order and within the
-//! entry's work budget. A copy that cannot be stored now moves to an [outbox](crate::outbox).
-//! Messages that exceed the budget are stored, and later entries handle them before anything newer.
+//! Publishes forwarded copies and dead letters in order, after a Raft entry's commands. If its
+//! target cannot accept a copy now, the copy moves to an [outbox](crate::outbox). If the entry's
+//! work budget runs out, the remaining copies are saved. Later entries handle them before any newer
+//! ones.
 
 use std::collections::VecDeque;
 
@@ -297,7 +298,7 @@ impl Copier {
             }
         };
         let begin = of.offset as usize + of.bytes(number) as usize;
-        let bytes = body.plain(begin..begin + of.lengths[number] as usize)?;
+        let bytes = body.read_plain(begin..begin + of.lengths[number] as usize)?;
         self.body = Some((queue, chunk, body));
         // Decoding cannot fail: the leader rejects undecodable messages when they are published.
         Ok(Message::decode(bytes).unwrap_or_default())

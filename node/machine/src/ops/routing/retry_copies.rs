@@ -111,7 +111,7 @@ fn read_purge_status_and_owner<S: Store>(
     if of.dead_letter.is_some() {
         return Ok((
             is_purged,
-            options::of(tx, of.source())?.and_then(|row| row.owner),
+            options::read_options(tx, of.source())?.and_then(|row| row.owner),
         ));
     }
     let rule: Option<Forwarding> = match lookup::sub(&tx.rows, of.source(), &of.from_subscription) {

@@ -159,7 +159,7 @@ fn relay_copies<S: Store>(
     let first = message_count(earlier.iter().filter(|batch| batch.queue == EXCHANGES));
     let offsets = all.offsets();
     let mut is_routed = vec![false; own.lengths.len()];
-    let plain = all.plain(tx)?;
+    let plain = all.uncompressed_bytes(tx)?;
     // Queues that get the same messages share their bytes.
     let mut parcels = BTreeMap::<Vec<usize>, StoredParcel>::new();
     for ExchangeRoute { queue, numbers, id } in &command.exchange_routes {
@@ -227,12 +227,15 @@ impl Batch {
         let mut targets = Vec::new();
         let mut delays = Vec::new();
         for message in self.copies.messages() {
-            targets.push(walk.targets(tx, message)?);
+            targets.push(walk.find_targets(tx, message)?);
             delays.push(walk.delay_ms(message));
         }
-        if let Some(mut missed) = Missed::after(tx, self.namespace, &walk) {
+        if let Some(mut missed) = Missed::after_walk(tx, self.namespace, &walk) {
             for ((at, message), reached) in (0..).zip(self.copies.messages()).zip(&targets) {
-                match (missed.queue(tx, message, reached)?, &mut self.rejected) {
+                match (
+                    missed.first_missed_queue(tx, message, reached)?,
+                    &mut self.rejected,
+                ) {
                     (Some(_), Some(rejected)) => drop(rejected.insert(at)),
                     (Some(queue), None) => return Err(Refusal::Stopped(queue).into()),
                     (None, _) => {}
@@ -299,8 +302,8 @@ impl Batch {
         Ok(positions)
     }
 
-    /// Leaves it to later Raft entries to store the routed messages in the queues in `later`. A
-    /// queue refuses the new messages if earlier copies for it are still blocked.
+    /// Postpones storing the routed messages in the queues listed in `later`. Later Raft entries
+    /// store them. A queue refuses the new messages if earlier copies for it are still blocked.
     fn defer<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -308,7 +311,7 @@ impl Batch {
         bounds: &mut Bounds,
     ) -> Result<(), Stop> {
         let counts = *tx.namespace(self.namespace)?;
-        let for_all = match fan_out::backlog(&tx.rows, self.namespace)? {
+        let for_all = match fan_out::read_backlog(&tx.rows, self.namespace)? {
             Some((messages @ FAN_OUT_PENDING_MAX.., _)) => Err(Refusal::CopiesPending {
                 messages,
                 bytes: counts.pinned_bytes,

@@ -43,7 +43,7 @@ pub(in crate::ops) fn record<S: Store>(
         position: record.position,
     };
     let lease = check_lease_and_reset_attempts(tx, id, record)?;
-    let mut journal = OpenJournal::of(tx, id)?;
+    let mut journal = OpenJournal::read_or_create(tx, id)?;
     if record.sequence != journal.header.records && !planted(Bug::StaleLeaseRecords) {
         return Err(Refusal::StaleLease.into());
     }
@@ -155,10 +155,10 @@ fn check_lease_and_reset_attempts<S: Store>(
     };
     if reset != held {
         runs::remove_range(tx, sub, &run, position, position + 1)?;
-        runs::uncount(tx, sub, &held)?;
-        runs::count(tx, sub, &reset)?;
+        runs::subtract_from_counters(tx, sub, &held)?;
+        runs::add_to_counters(tx, sub, &reset)?;
         runs::write(tx, sub, &reset)?;
-        tx.touch(sub);
+        tx.mark_for_assignment(sub);
     }
     Ok(Lease { consumer, token })
 }
@@ -232,7 +232,7 @@ fn apply_next_state<S: Store>(
                 })
             };
             let RunId { queue, position } = journal.id;
-            outcomes::report(tx, sub_of(queue), position, || Report::of_run(&last))?;
+            outcomes::store_report(tx, sub_of(queue), position, || Report::of_run(&last))?;
             end::end(tx, journal, last)?;
             return Ok(Some((Outcome::Ack, 0)));
         }
@@ -286,6 +286,6 @@ fn settle_run_lease<S: Store>(
     };
     let reasons = std::slice::from_ref(&record.text);
     apply_range(tx, sub, lease.consumer, &range, reasons, &mut Vec::new())?;
-    tx.touch(sub);
+    tx.mark_for_assignment(sub);
     Ok(())
 }

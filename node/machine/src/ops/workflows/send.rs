@@ -108,7 +108,7 @@ pub(in crate::ops) fn publish<S: Store>(
         };
     }
     require_workflow(tx, queue, name)?;
-    let value = Message::decode(messages.plain(tx)?)
+    let value = Message::decode(messages.uncompressed_bytes(tx)?)
         .unwrap_or_default()
         .body;
     if !messages.is_copy {
@@ -268,7 +268,7 @@ fn send_signal<S: Store>(
     let header = journal::read_header(&tx.rows, run)?;
     if let Some(header) = header.as_ref().filter(|_| can_refuse) {
         header
-            .finished()
+            .final_state()
             .map_or(Ok(()), |state| Err(run_finished_error(header, state)))?;
         header.check_capacity(
             header.entries,
@@ -282,9 +282,9 @@ fn send_signal<S: Store>(
     if !may_be_awaited || signal.size() > SIGNAL_RESERVE_BYTES {
         check_signal_quota(tx, run.queue, &signal, !can_refuse)?;
     }
-    let mut journal = OpenJournal::of(tx, run)?;
+    let mut journal = OpenJournal::read_or_create(tx, run)?;
     journal.store_signal_id(tx, &signal.id)?;
-    match journal.header.finished() {
+    match journal.header.final_state() {
         Some(_) => store_late_signal(tx, journal, signal)?,
         None => journal.deliver(tx, signal)?,
     }
@@ -322,7 +322,7 @@ fn store_stray_signal<S: Store>(
         queue,
         position: STRAY_POSITION,
     };
-    match OpenJournal::stored(&tx.rows, id)? {
+    match OpenJournal::read_existing(&tx.rows, id)? {
         // The journal that collects signals for unknown runs has expired. It is deleted within a
         // few ticks, and the relay is then retried.
         Some(journal) if journal.header.is_expired => Err(Refusal::Postponed.into()),
@@ -362,7 +362,7 @@ fn cancel_or_resume_run<S: Store>(
 ) -> Result<bool, Stop> {
     let kind = address.kind();
     let header = journal::read_header(&tx.rows, run)?.unwrap_or_default();
-    match header.finished() {
+    match header.final_state() {
         Some(RunState::Cancelled) if kind != AddressKind::Resume => return Ok(false),
         Some(state) if can_refuse => return Err(run_finished_error(&header, state)),
         Some(_) => return Ok(false),
@@ -384,7 +384,7 @@ fn cancel_or_resume_run<S: Store>(
         journal::wake(tx, run, true)?;
         return Ok(false);
     }
-    let mut journal = OpenJournal::of(tx, run)?;
+    let mut journal = OpenJournal::read_or_create(tx, run)?;
     let entry = match kind {
         AddressKind::Resume => Entry {
             ignores_arguments: address.ignores_arguments,
