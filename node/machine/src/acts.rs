@@ -131,8 +131,8 @@ fn select_audit_action(is_new: bool, is_gone: bool, [create, update, delete]: [A
     }
 }
 
-/// Appends an audit record. A command is not recorded if it was refused because its user changed or
-/// its namespace moved to another shard. It had no effect and will be retried.
+/// Appends an audit record. Skips a command that was refused because its user changed or its
+/// namespace moved to another shard. Such a command had no effect, and will be retried.
 pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     act: Recorded,

@@ -11,13 +11,17 @@
 //! node. An entry that this build cannot read is never skipped: it yields a distinct error
 //! ([`versions`]) and changes nothing.
 //!
-//! **Work per run.** Consecutive positions in the same state share a row: a publish is one chunk,
-//! and a lease of consecutive messages is one run. No path from publish to acknowledgement does
-//! per-message work, unless the message has a key, a time or a priority.
+//! **Work per run.** Consecutive messages in the same state share a row. A published batch is
+//! stored as one *chunk*, and a lease of consecutive messages as one *run*. No path from publish to
+//! acknowledgement does per-message work, unless the message has a key, a time or a priority.
 //!
-//! Layout: [`tables`] is the schema; `validate/` validates commands; `ops/` has one file per
-//! operation; `subs/` implements the message lifecycle within a subscription, and `workflows/`
-//! the journals of runs; [`read`] has the queries; [`check`] verifies every invariant.
+//! **Layout.**
+//!
+//! - [`tables`] is the schema.
+//! - `validate/` validates commands, and `ops/` applies them, with one file per operation.
+//! - `subs/` implements the message lifecycle within a subscription.
+//! - `workflows/` keeps the journals of workflow runs.
+//! - [`read`] has the queries, and [`check`] verifies every invariant.
 
 mod acts;
 mod apply;

@@ -1,5 +1,5 @@
-//! Stores the messages that a partition has to relay to other partitions, in order, in one outbox
-//! per queue and target.
+//! Stores the messages that a partition has to relay to other partitions. They wait in order, in
+//! one outbox per queue and target partition.
 //!
 //! Messages that were published together form a parcel. Its bytes are kept in a [shared
 //! row](crate::shared). The shard's leader sends the parcels (`ops/partitioned/relay.rs` receives

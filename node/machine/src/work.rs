@@ -1,8 +1,8 @@
-//! The work budget of one entry, and the record of the deferred work that it completed.
+//! Limits the work of one Raft entry, and records the background work that the entry performed.
 //!
 //! An entry touches a bounded number of rows, however much work is due. The remainder stays in the
-//! state for the next entry. [`Step`]s record how far an entry got, so that the reference model can
-//! do the same amount.
+//! state for the next entry. [`Step`]s record how far an entry got, so that the tests' reference
+//! model can do the same amount of work.
 //!
 //! Work accounting determines where an entry stops, so it is part of the entry's semantics:
 //! changing it requires a new format version.

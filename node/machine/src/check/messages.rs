@@ -1,5 +1,5 @@
-//! Invariant checks for chunks and bodies: intact, in order, and stored exactly as long as they are
-//! needed.
+//! Checks that chunks (stored batches) and their bodies are intact, in order, and stored exactly as
+//! long as they are needed.
 
 use std::collections::BTreeMap;
 

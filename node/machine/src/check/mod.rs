@@ -82,8 +82,8 @@ fn check_rows(store: &impl Read) -> Result<(), String> {
     check_indexes(store, &view)
 }
 
-/// Checks that the index tables hold the expected rows, plus only rows that a sweep or tick has yet
-/// to remove.
+/// Checks that the index tables hold all expected rows. Any other row must be one that a sweep or
+/// tick has yet to remove.
 fn check_indexes(store: &impl Read, view: &View) -> Result<(), String> {
     let mut found = BTreeSet::new();
     for table in [

@@ -1,5 +1,5 @@
-//! Invariant checks for the tombstones of deleted queues: one per name, none for a live queue,
-//! numbered in order of deletion.
+//! Checks the tombstones of deleted queues. A name has at most one tombstone, and a live queue has
+//! none. Tombstones are numbered in order of deletion.
 
 use super::view::{View, ensure, failed, scan};
 use crate::limits::TOMBSTONES_MAX;

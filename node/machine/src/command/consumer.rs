@@ -70,8 +70,8 @@ pub struct Credit {
     pub away: i32,
 }
 
-/// Whether a consumer is disconnected. This decides whether an expired lease counts as a failed
-/// attempt of the message, as a consumer death while holding the message, or as neither.
+/// Whether a consumer is disconnected. This decides how an expired lease counts against its
+/// message: as a failed attempt, as a consumer death, or not at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Away {

@@ -1,4 +1,4 @@
-//! Commands for partitioned queues, and for what one partition relays to another.
+//! Commands that partition a queue, and that relay messages and queue settings between partitions.
 
 use bytes::Bytes;
 use quorate_terms::partitions;
@@ -19,8 +19,8 @@ pub struct PartitionQueue {
     /// If set, the command raises the partition count of an existing queue instead of creating one.
     #[prost(bool, tag = "3")]
     pub raises: bool,
-    /// If set, the caller accepts that message keys move to other partitions, and so may be
-    /// delivered out of order.
+    /// If set, the caller accepts that message keys move to other partitions. Messages with the
+    /// same key may then be delivered out of order.
     #[prost(bool, tag = "4")]
     pub remaps_keys: bool,
     /// Set by the leader if the namespace has too few partitions. The command is then checked for

@@ -1,6 +1,6 @@
-//! Schema validation in commands. A queue's *rule* identifies the schema that its message bodies
-//! must match. The leader validates the bodies, and the state machine only checks that the leader
-//! used each queue's current rule. Since version 7.
+//! The parts of commands that concern schema validation. A queue's *rule* identifies the schema
+//! that its message bodies must match. The leader validates the bodies, and the state machine only
+//! checks that the leader used each queue's current rule. Since version 7.
 
 use super::QueueSettings;
 

@@ -5,7 +5,7 @@
 //! 24 heads | data
 //! ```
 //!
-//! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum covers
+//! The data holds the encoded messages, as an LZ4 block or a Zstandard frame. The checksum covers
 //! the decompressed bytes. The heads are an uncompressed copy of what the state machine needs from
 //! each message. A head starts with the length of the message's body (varint). Then come the length
 //! (varint) and bytes of all fields except the body and the content type.

@@ -1,5 +1,5 @@
-//! Sorts waiting dead letters into classes, so that an unroutable one blocks only others of its
-//! class.
+//! Sorts waiting dead letters into classes. Each class waits in its own outbox, so an unroutable
+//! dead letter blocks only others of its class.
 //!
 //! A class is a hash of the routing keys and of the headers that bindings match on. A new binding
 //! can match on an additional header. The source queue then appends that header to its

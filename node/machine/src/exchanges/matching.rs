@@ -1,5 +1,5 @@
-//! Which bindings a message matches. A binding is stored under a *lookup key*, so that routing
-//! reads only those that may match.
+//! Decides which bindings a message matches. Each binding is stored under a *lookup key* that is
+//! derived from its binding key. Routing therefore reads only the bindings that may match.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Builds the `Import` commands of a shard split from the source shard's state, which keeps
-//! changing meanwhile.
+//! Builds the `Import` commands that copy rows to the target shard of a split. The source shard's
+//! state keeps changing during the copy.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! Moves namespaces to a new shard while they are in use. ADR 29 has the protocol.
 //!
 //! The source shard's leader [copies](Copier) the namespaces' rows unchanged into the target
-//! shard's log. The target does nothing else until the catalogue makes it active (`target.rs`). The
-//! source then releases the namespaces, ignores their rows, and later deletes those rows
+//! shard's log. The target does nothing else until the catalogue makes it active (`target.rs`).
+//! After handing over the namespaces, the source ignores their rows, and later deletes those rows
 //! (`source.rs`).
 
 mod copier;

@@ -1,11 +1,16 @@
-//! The message lifecycle within a subscription. [`scan`] admits messages, [`assign`] leases them,
-//! [`requeue`] returns them, [`park`] dead-letters them and [`complete`] finishes them. [`runs`]
-//! tracks their states and [`lanes`] the per-key order. [`capacity`] and [`retain`] decide what
-//! must be dropped, and [`sweep`] enforces retention. [`chunks`] are deleted when no subscription
-//! needs them. [`skip`] skips positions after data loss. [`trace`] records message events if the
-//! queue enables it, and [`forward`] collects the messages to forward. If a subscription has rate
-//! or concurrency [`limits`], [`throttle`] leases its messages instead. [`status`] keeps outcomes
-//! by id.
+//! The message lifecycle within a subscription.
+//!
+//! - [`scan`] admits messages, [`assign`] leases them, [`requeue`] returns them, [`park`]
+//!   dead-letters them and [`complete`] finishes them.
+//! - [`throttle`] leases messages instead of [`assign`] if the subscription has rate or concurrency
+//!   [`limits`].
+//! - [`runs`] tracks the state of each message, and [`lanes`] keeps the order within each key.
+//! - [`capacity`] and [`retain`] decide what must be dropped, and [`sweep`] enforces retention.
+//! - [`chunks`] deletes stored batches once no subscription needs them.
+//! - [`skip`] skips positions after a data loss.
+//! - [`trace`] records message events if the queue enables it.
+//! - [`forward`] collects the messages to copy to dead-letter queues.
+//! - [`status`] keeps the outcomes of finished messages, by message id.
 
 pub(crate) mod assign;
 pub(crate) mod capacity;

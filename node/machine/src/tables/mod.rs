@@ -302,9 +302,9 @@ pub enum Table {
     /// Key: namespace, source partition (u32), relay number there (u64), relay number here (u64).
     /// No value.
     Onward = 69,
-    /// An index of incomplete fan-ins, and of event waits that have a timeout and will publish to
-    /// another partition. Key: namespace, hash of the name of their queue (u64), their KV key. No
-    /// value.
+    /// An index of incomplete fan-ins. It also lists each wait for an event that has a timeout and
+    /// will publish to another partition. Key: namespace, hash of the name of their queue (u64),
+    /// their KV key. No value.
     OpenJoin = 70,
     /// The partitions that are skipped when a message has no key. Key: namespace. Value:
     /// `command::AvoidPartitions`. Absent while no partition is avoided.

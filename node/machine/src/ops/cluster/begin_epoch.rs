@@ -1,6 +1,6 @@
-//! Starts a new epoch after data loss. Clients may still hold numbers issued in the lost part of
-//! the log, such as a reader's position or a fencing token in a database, so those numbers are
-//! never issued again.
+//! Starts a new epoch after data loss. Clients may still hold numbers that the lost part of the log
+//! issued, such as positions and fencing tokens. The new epoch skips those numbers, so that none is
+//! issued twice.
 
 use crate::catalogue::Progress;
 use crate::command::BeginEpoch;

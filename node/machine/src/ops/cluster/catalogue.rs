@@ -1,7 +1,8 @@
-//! Changes the catalogue in shard 0: the layout, and the namespaces that are placed in data shards.
+//! Changes the catalogue (cluster metadata) in shard 0. The commands here replace the list of nodes
+//! and shards, and place namespaces in data shards.
 //!
-//! A placed namespace has no row of its own in shard 0, so no command can store anything for it
-//! there.
+//! A namespace in a data shard has no namespace row in shard 0, so no command can store that
+//! namespace's data in shard 0.
 
 use super::put_namespace::{check_limit, store_tombstone, take_tombstone};
 use crate::catalogue::Progress;

@@ -2,8 +2,8 @@
 //!
 //! A user's revision grows with every change. A command carries the revision under which it was
 //! authorized, and is rejected if the revision has changed by the time the command is applied
-//! (`Tx::revision_of`). Permissions are therefore checked in one place, on admission, and a change
-//! takes effect exactly at its log entry.
+//! (`Tx::revision_of`). So permissions need to be checked only before a command is proposed, and a
+//! change to a user still takes effect exactly at its log entry.
 
 use super::catalogue;
 use crate::command::{PutUser, User};

@@ -1,7 +1,8 @@
-//! Deferred publishes. Each gets its positions in command order; those to one queue are written as
-//! one chunk. A compressed batch gets a chunk of its own.
+//! Buffers the publishes of a Raft entry, to write them together. Each publish gets its positions
+//! in command order. All publishes to one queue are then written as one chunk (stored batch). A
+//! compressed batch gets a chunk of its own.
 //!
-//! Only plain queues qualify: those in which a publish does nothing but add its own messages. They
+//! A publish is buffered only if it does nothing but add its own messages. Its queue must therefore
 //! have no length limit, retention bound, filter, trace or pending copies.
 
 use std::collections::BTreeMap;

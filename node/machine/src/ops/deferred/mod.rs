@@ -1,8 +1,8 @@
-//! Applies the common commands of an entry as one batch. Since version 3.
+//! Combines the writes of a Raft entry's most frequent kinds of command. Since version 3.
 //!
-//! A plain transaction, acknowledgement or publish is checked and answered in command order, but
-//! its changes to leases and messages are only buffered. [`write`] then splits each leased run
-//! once, and writes one chunk per queue.
+//! Simple transactions, acknowledgements and publishes are checked and answered in command order.
+//! Their changes to leases and messages are only buffered (*deferred*). [`write`] then updates each
+//! range of leases once, and stores one batch of messages per queue.
 //!
 //! Two rules keep the result equal to that of applying the commands singly:
 //! - Every other command, and the end of the entry, calls [`write`] first, so no code sees deferred

@@ -1,13 +1,13 @@
 //! Lets some relayed batches (parcels) overtake earlier ones that a workflow refuses. Since
 //! version 7.
 //!
-//! The parcels that may overtake hold new child runs, or signals, cancels and resumes for
-//! unfinished runs. They let existing runs finish and free space, so they must not wait behind a
-//! new run that the quota blocks. The source partition offers a parcel only if overtaking breaks no
-//! ordering.
+//! A parcel may overtake if it starts a child run, or if it signals, cancels or resumes an
+//! unfinished run. Such parcels let existing runs finish and free space. They must therefore not
+//! wait behind a new run that the byte quota blocks. The source partition offers a parcel only if
+//! overtaking breaks no ordering.
 //!
 //! The target partition remembers only the parcels of the last overtaking relay. It refuses other
-//! relays until the source confirms that it has deleted those parcels, so a delayed relay cannot
+//! relays until the source confirms deleting those parcels. A delayed relay therefore cannot
 //! deliver them again.
 
 use quorate_simpoint::{Bug, planted};

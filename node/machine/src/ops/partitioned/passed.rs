@@ -1,5 +1,6 @@
-//! Deduplicates the messages that a partition relays to partition 0 because it lacks their queue.
-//! For each such outbox, a marker records how far partition 0 has received it. Since version 7.
+//! Deduplicates relayed messages in partition 0. If another partition lacks a message's queue, it
+//! relays the message to partition 0 through an outbox. For each such outbox, partition 0 keeps a
+//! marker with the next relay number that it expects. Since version 7.
 //!
 //! Such an outbox is named after its queue and outlives it, so the marker has to outlive the queue
 //! too. Otherwise a new queue of that name would get messages that were already delivered, but are

@@ -1,4 +1,5 @@
-//! Receives the batches (parcels) that another partition relays: each message once, and in order.
+//! Receives the batches (parcels) that another partition relays. Stores each message exactly once,
+//! and in order.
 //!
 //! For each outbox of the source partition, this partition remembers the next relay number that it
 //! expects. It stops at the first message that it cannot store; that message stays in the outbox.

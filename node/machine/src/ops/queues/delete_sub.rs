@@ -1,6 +1,6 @@
-//! Deletes a subscription. Its name is removed and its consumer sessions become unusable
-//! immediately. The sessions are cleaned up within the entry's work budget. Later ticks remove the
-//! remaining sessions, and the subscription's delivery state.
+//! Deletes a subscription. The command immediately removes the subscription's name, and makes its
+//! consumer sessions unusable. The sessions are cleaned up within the entry's work budget. Later
+//! ticks remove the remaining sessions, and the subscription's delivery state.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

@@ -1,5 +1,4 @@
-//! Row keys for a subscription's options, and for the state that those options need: per-tenant
-//! counters, rate limit buckets and message statuses.
+//! Row keys for subscription options, per-tenant counters, rate limit buckets and message statuses.
 
 use super::{Due, Key, SubId, Table};
 use crate::store::StoreError;

@@ -1,5 +1,5 @@
-//! Row keys for outboxes, in which dead letters and other copies wait for their target, and for
-//! message bodies that several queues share.
+//! Row keys for outboxes and for shared message bodies. An outbox holds dead letters and other
+//! copies that wait for their target.
 
 use twox_hash::XxHash3_128;
 
