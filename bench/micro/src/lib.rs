@@ -32,8 +32,8 @@ pub fn apply(store: &mut impl Store, entry: &Bytes) {
     );
 }
 
-/// An entry that creates queue `q` and the producer sessions, and attaches a consumer if
-/// `consumes`.
+/// Builds an entry that creates queue `q` and the producer sessions. If `consumes` is set, the
+/// entry also attaches a consumer.
 pub fn setup(consumes: bool) -> Bytes {
     let namespace = "default".to_owned();
     let settings = Settings {

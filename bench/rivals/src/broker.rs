@@ -22,7 +22,7 @@ pub trait Cluster: Broker<Error = Error> {
     fn leader(&self) -> impl Future<Output = Result<usize>> + Send;
 
     /// The queue's length, as reported by `node`.
-    fn stored(&self, node: usize) -> impl Future<Output = Result<u64>> + Send;
+    fn fetch_queue_length(&self, node: usize) -> impl Future<Output = Result<u64>> + Send;
 
     /// Measures workflow steps that consume the queue, with up to `batch` of them in one commit.
     async fn transact(&self, _load: Load, _batch: u16, _pids: &[i32]) -> Result<Value> {

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Runs only producers, for a fixed time.
 pub async fn publish<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Result<Value> {
     let run = Run::publish(cluster, load).await?;
-    let samples = measure(run.clock(), pids).await?;
+    let samples = sample_cpu(run.clock(), pids).await?;
     let Outcome {
         published,
         findings,
@@ -29,10 +29,10 @@ pub async fn publish<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Resul
     } = run.finish().await;
     let missing = findings
         .confirmed
-        .saturating_sub(stored(cluster, 0, findings.confirmed).await?);
+        .saturating_sub(await_queue_length(cluster, 0, findings.confirmed).await?);
     let mut report = json!({ "confirm_us": percentiles(&published) });
-    verdict(&mut report, &[&published], missing, 0);
-    rates(
+    add_verdict(&mut report, &[&published], missing, 0);
+    add_rates(
         &mut report,
         &load,
         published.messages,
@@ -45,7 +45,7 @@ pub async fn publish<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Resul
 /// Runs producers and consumers for a fixed time.
 pub async fn pipeline<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Result<Value> {
     let run = Run::pipeline(cluster, load).await?;
-    let samples = measure(run.clock(), pids).await?;
+    let samples = sample_cpu(run.clock(), pids).await?;
     let Outcome {
         published,
         received,
@@ -53,13 +53,13 @@ pub async fn pipeline<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Resu
     } = run.finish().await;
     let mut report =
         json!({ "confirm_us": percentiles(&published), "end_to_end_us": percentiles(&received) });
-    verdict(
+    add_verdict(
         &mut report,
         &[&published, &received],
         findings.missing,
         findings.repeated,
     );
-    rates(
+    add_rates(
         &mut report,
         &load,
         received.messages,
@@ -91,19 +91,19 @@ pub async fn drain<C: Cluster>(
         findings,
     } = run.finish().await;
     let mut report = json!({});
-    verdict(
+    add_verdict(
         &mut report,
         &[&published, &received],
         findings.missing,
         findings.repeated,
     );
-    rates(&mut report, &load, received.messages, seconds);
+    add_rates(&mut report, &load, received.messages, seconds);
     report["cpu"] = after.since(&before, received.messages);
     Ok(report)
 }
 
 /// Samples CPU usage at the start and end of the measured interval.
-pub async fn measure(clock: Clock, pids: &[i32]) -> Result<(Sample, Sample)> {
+pub async fn sample_cpu(clock: Clock, pids: &[i32]) -> Result<(Sample, Sample)> {
     sleep_until(clock.from).await;
     let before = Sample::take(pids)?;
     sleep_until(clock.to).await;
@@ -111,10 +111,14 @@ pub async fn measure(clock: Clock, pids: &[i32]) -> Result<(Sample, Sample)> {
 }
 
 /// The queue's length, once it reaches `confirmed` or the wait times out.
-pub async fn stored<C: Cluster>(cluster: &C, node: usize, confirmed: u64) -> Result<u64> {
+pub async fn await_queue_length<C: Cluster>(
+    cluster: &C,
+    node: usize,
+    confirmed: u64,
+) -> Result<u64> {
     let began = Instant::now();
     loop {
-        let stored = cluster.stored(node).await?;
+        let stored = cluster.fetch_queue_length(node).await?;
         if stored >= confirmed || began.elapsed() >= COUNT_TIMEOUT {
             return Ok(stored);
         }
@@ -123,7 +127,7 @@ pub async fn stored<C: Cluster>(cluster: &C, node: usize, confirmed: u64) -> Res
 }
 
 /// Adds the errors and the counts of missing and repeated messages to a report.
-pub fn verdict(report: &mut Value, tallies: &[&Tally], missing: u64, repeated: u64) {
+pub fn add_verdict(report: &mut Value, tallies: &[&Tally], missing: u64, repeated: u64) {
     let errors: u64 = tallies.iter().map(|tally| tally.errors).sum();
     report["errors"] = json!(errors);
     report["error"] = json!(tallies.iter().find_map(|tally| tally.error.as_ref()));
@@ -141,7 +145,7 @@ pub fn percentiles(tally: &Tally) -> Value {
 }
 
 /// Adds the count and the throughput to a report.
-pub fn rates(report: &mut Value, load: &Load, messages: u64, seconds: f64) {
+pub fn add_rates(report: &mut Value, load: &Load, messages: u64, seconds: f64) {
     let rate = messages as f64 / seconds;
     report["messages"] = json!(messages);
     report["seconds"] = json!((seconds * 1000.0).round() / 1000.0);

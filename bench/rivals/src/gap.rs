@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::Cluster;
-use crate::flow::{stored, verdict};
+use crate::flow::{add_verdict, await_queue_length};
 
 /// How long the publisher runs before the kill.
 const BEFORE: Duration = Duration::from_secs(2);
@@ -73,16 +73,16 @@ pub async fn run<C: Cluster>(
         sleep(AFTER).await; // let it catch up before it is queried
     }
     let confirmed = publisher.confirmed.len() as u64;
-    let missing = confirmed.saturating_sub(stored(cluster, survivor, confirmed).await?);
+    let missing = confirmed.saturating_sub(await_queue_length(cluster, survivor, confirmed).await?);
     let mut report = json!({
-        "gap_ms": (publisher.gap(killed).as_secs_f64() * 10_000.0).round() / 10.0,
+        "gap_ms": (publisher.longest_gap_duration(killed).as_secs_f64() * 10_000.0).round() / 10.0,
         "leader": leader + 1,
         "messages": confirmed,
     });
     // Errors are expected after a kill. Only lost messages fail the run.
     let errors = (publisher.tally.errors, publisher.tally.error.take());
     publisher.tally.errors = 0;
-    verdict(&mut report, &[&publisher.tally], missing, 0);
+    add_verdict(&mut report, &[&publisher.tally], missing, 0);
     report["errors"] = json!(errors.0);
     report["error"] = json!(errors.1);
     Ok(report)
@@ -132,8 +132,9 @@ impl<P: Producer> OneInFlight<P> {
         end.elapsed() >= AFTER && last.elapsed() < WAIT_TIMEOUT
     }
 
-    /// The longest interval between consecutive confirmations that ends after the kill.
-    fn gap(&self, killed: Instant) -> Duration {
+    /// The longest interval between two consecutive confirmations. Intervals that ended before the
+    /// kill are ignored.
+    fn longest_gap_duration(&self, killed: Instant) -> Duration {
         self.longest_gap(killed)
             .map_or(Duration::ZERO, |(before, after)| after - before)
     }

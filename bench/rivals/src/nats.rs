@@ -149,7 +149,7 @@ impl Cluster for Nats {
         number.checked_sub(1).context("nodes are named from n1")
     }
 
-    async fn stored(&self, node: usize) -> Result<u64> {
+    async fn fetch_queue_length(&self, node: usize) -> Result<u64> {
         let context = self.connect(node).await?;
         Ok(context
             .get_stream(&self.queue)

@@ -28,7 +28,7 @@ pub struct Quorate {
 }
 
 impl Quorate {
-    fn client(&self, node: usize) -> Result<Client> {
+    fn build_client(&self, node: usize) -> Result<Client> {
         let mut endpoints: Vec<String> = self
             .nodes
             .iter()
@@ -49,21 +49,21 @@ impl Broker for Quorate {
     type Consumer = Subscriber;
 
     async fn producer(&self, node: usize) -> Result<Publisher> {
-        let queue = self.client(node)?.raw_queue(&self.queue);
+        let queue = self.build_client(node)?.raw_queue(&self.queue);
         Ok(Publisher(
             queue.producer().window(self.window).open().await?,
         ))
     }
 
     async fn consumer(&self, node: usize) -> Result<Subscriber> {
-        let queue = self.client(node)?.raw_queue(&self.queue);
+        let queue = self.build_client(node)?.raw_queue(&self.queue);
         Ok(Subscriber(queue.consumer().credit(CREDIT).attach().await?))
     }
 }
 
 impl Cluster for Quorate {
     async fn create(&self) -> Result<()> {
-        self.client(0)?
+        self.build_client(0)?
             .queues()
             .create(&self.queue, QueueSettings::default())
             .await?;
@@ -71,7 +71,7 @@ impl Cluster for Quorate {
     }
 
     async fn leader(&self) -> Result<usize> {
-        let replicas = self.client(0)?.cluster().status().await?;
+        let replicas = self.build_client(0)?.cluster().status().await?;
         let leader = replicas.iter().find(|replica| replica.role == Role::Leader);
         let name = &leader.context("no node says that it leads")?.name;
         let number: usize = name
@@ -81,9 +81,9 @@ impl Cluster for Quorate {
         number.checked_sub(1).context("nodes are named from n1")
     }
 
-    async fn stored(&self, node: usize) -> Result<u64> {
+    async fn fetch_queue_length(&self, node: usize) -> Result<u64> {
         Ok(self
-            .client(node)?
+            .build_client(node)?
             .queues()
             .stat(&self.queue, "")
             .await?
@@ -91,7 +91,7 @@ impl Cluster for Quorate {
     }
 
     async fn delete(&self) -> Result<()> {
-        Ok(self.client(0)?.queues().delete(&self.queue).await?)
+        Ok(self.build_client(0)?.queues().delete(&self.queue).await?)
     }
 }
 
@@ -115,7 +115,7 @@ impl Producer for Publisher {
 /// Implements the load generator's [`Consumer`] for Quorate.
 pub struct Subscriber(quorate_client::Consumer<Bytes, Raw>);
 
-/// Acknowledgements count when they are submitted, as for the other brokers.
+/// An acknowledgement is counted when it is submitted, as it is for the other brokers.
 impl Consumer for Subscriber {
     type Error = Error;
     type Delivery = Delivery<Bytes>;

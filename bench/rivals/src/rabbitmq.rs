@@ -116,7 +116,7 @@ impl Cluster for RabbitMq {
         Ok(HOME)
     }
 
-    async fn stored(&self, node: usize) -> Result<u64> {
+    async fn fetch_queue_length(&self, node: usize) -> Result<u64> {
         let (_connection, channel) = self.connect(node).await?;
         let options = QueueDeclareOptions {
             passive: true,

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::broker::Cluster as _;
-use crate::flow::{measure, percentiles, rates, stored, verdict};
+use crate::flow::{add_rates, add_verdict, await_queue_length, percentiles, sample_cpu};
 use crate::rabbitmq::{PERSISTENT, Publisher, RabbitMq, Subscriber};
 
 /// Minimum prefetch of a worker, so that it does not wait for deliveries between commits.
@@ -45,7 +45,7 @@ pub async fn run(jobs: &RabbitMq, load: Load, batch: u16, pids: &[i32]) -> Resul
     )
     .await?;
     start.send_replace(Some(run.clock().from));
-    let (before, after) = measure(run.clock(), pids).await?;
+    let (before, after) = sample_cpu(run.clock(), pids).await?;
     let Outcome {
         published,
         received,
@@ -57,16 +57,16 @@ pub async fn run(jobs: &RabbitMq, load: Load, batch: u16, pids: &[i32]) -> Resul
     }
     let lost = commits
         .messages
-        .saturating_sub(stored(&next, 0, commits.messages).await?);
+        .saturating_sub(await_queue_length(&next, 0, commits.messages).await?);
     next.delete().await?;
     let mut report = json!({ "commit_us": percentiles(&commits), "cpu": after.since(&before, received.messages) });
-    verdict(
+    add_verdict(
         &mut report,
         &[&published, &received],
         findings.missing + lost,
         findings.repeated,
     );
-    rates(
+    add_rates(
         &mut report,
         &load,
         received.messages,
