@@ -26,7 +26,8 @@ pub fn compress(batch: &PublishBatch) -> Bytes {
 /// # Errors
 /// The length is missing or too large.
 pub fn plain_bytes(compressed: &[u8]) -> Result<usize, Status> {
-    let length = u32::from_le_bytes(*compressed.first_chunk().ok_or_else(damaged)?) as usize;
+    let length =
+        u32::from_le_bytes(*compressed.first_chunk().ok_or_else(damaged_batch_error)?) as usize;
     if length > PLAIN_BYTES_MAX {
         return Err(Status::out_of_range(format!(
             "the compressed batch has {length} bytes, but the limit is {PLAIN_BYTES_MAX}"
@@ -43,12 +44,12 @@ pub fn decompress(compressed: &[u8]) -> Result<PublishBatch, Status> {
     let mut plain = vec![0; plain_bytes(compressed)?];
     let written = lz4_flex::block::decompress_into(&compressed[size_of::<u32>()..], &mut plain);
     if written.ok() != Some(plain.len()) {
-        return Err(damaged());
+        return Err(damaged_batch_error());
     }
     codec::decode(plain.into())
 }
 
-fn damaged() -> Status {
+fn damaged_batch_error() -> Status {
     Status::invalid_argument("the compressed batch is not an LZ4 block of the stated length")
 }
 

@@ -73,7 +73,7 @@ bugs! {
     // Bugs in users, permissions and forwarding.
     /// A command is authorized only when it arrives, not again when it is applied.
     CallerNotHeld = "caller-not-held", "P13";
-    /// A forward rule or a route keeps working after its owner has lost the permission.
+    /// A forward rule or a route keeps working after its owner has lost a permission that it needs.
     OwnerIgnored = "owner-ignored", "P13";
     /// A deleted user's bindings and dead-letter exchanges stop working. They should pass to the
     /// administrator who deleted the user.
@@ -120,7 +120,8 @@ bugs! {
     TornBatchStays = "torn-batch-stays", "P1";
     /// A recycled segment keeps the first batch of its previous use.
     FormerUseStays = "former-use-stays", "P1";
-    /// Startup does not look for a further segment when the last one is closed by its summary.
+    /// Startup does not search for a further log segment, although the last one that it found ends
+    /// with a final summary.
     ContinuationIgnored = "continuation-ignored", "P1";
     /// A compacted state replaces the old one before it is synced.
     CompactionWithoutSync = "compaction-without-sync", "P1";
@@ -149,7 +150,7 @@ bugs! {
     RoomOfFollowersIgnored = "room-of-followers-ignored", "P11";
     /// A leader whose log is stalled, or whose disk is full, does not step down.
     StalledLeaderStays = "stalled-leader-stays", "P8";
-    /// A leader whose log is blocked by a hung disk does not step down until it counts as stalled.
+    /// A leader whose log is blocked by a hung disk keeps leading until the log counts as stalled.
     BlockedLeaderStays = "blocked-leader-stays", "P8";
     /// The log is kept indefinitely for a lagging follower.
     LaggardHoldsLog = "laggard-holds-log", "P12";
@@ -187,7 +188,7 @@ bugs! {
     /// A transaction that is retried in another log entry does not find its stored receipt, and is
     /// applied again.
     RegroupedStepRepeated = "regrouped-step-repeated", "P6";
-    /// One of the acknowledgements whose write was deferred within a log entry is lost.
+    /// A log entry defers the writes of several acknowledgements, and one of them is lost.
     DeferredRunLost = "deferred-run-lost", "P6";
     /// A producer session that was taken over still accepts requests from its previous holder.
     EpochNotChecked = "epoch-not-checked", "P5";
@@ -197,7 +198,7 @@ bugs! {
     GenerationNotChecked = "generation-not-checked", "P4";
     /// A settle is applied whatever its token is.
     StaleSettleAccepted = "stale-settle-accepted", "P4";
-    /// A redelivered message gets tokens that the next lease also gets.
+    /// A redelivery does not advance the token counter, so the next lease gets the same tokens.
     TokenReused = "token-reused", "P4";
     /// Tokens restart at 1 when a queue or subscription is deleted and recreated.
     TokensBeginAgain = "tokens-begin-again", "P4";
@@ -318,7 +319,8 @@ bugs! {
     // Bugs in shards, partitions and Kafka transactions.
     /// A data shard serves requests before its copy of the catalogue is as new as its node's.
     ServesBeforeSync = "serves-before-sync", "P13";
-    /// A leader whose node has an older catalogue than its shard copies that over the newer one.
+    /// A data shard's leader overwrites the shard's copy of the catalogue with its node's older
+    /// copy.
     OlderCatalogueApplied = "older-catalogue-applied", "P13";
     /// A revocation is confirmed before every shard has applied it.
     RevokeReturnsEarly = "revoke-returns-early", "P13";
@@ -373,8 +375,8 @@ bugs! {
     ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
     /// A partition drops relayed messages for a queue whose definition has not arrived yet.
     RelayOvertakesDefinition = "relay-overtakes-definition", "P9";
-    /// Partition 0 forgets which relayed messages it has already accepted when their queue is
-    /// deleted.
+    /// When a queue is deleted, partition 0 forgets which of the queue's relayed messages it has
+    /// already accepted.
     MarkerDiesWithQueue = "marker-dies-with-queue", "P5";
     /// A partition relays nothing new while partition 0 still has to pass on one of its earlier
     /// messages.
@@ -386,10 +388,11 @@ bugs! {
     EventStaysLocal = "event-stays-local", "P9";
     /// A backup opens the shards' snapshots without pausing relays.
     BackupWithoutPause = "backup-without-pause", "P6";
-    /// A consumer with less credit than the queue has partitions never gives any to the last
-    /// partitions.
+    /// If a consumer's credit is below the queue's partition count, the last partitions never get
+    /// any of that credit.
     PartitionStarved = "partition-starved", "P11";
-    /// A partition adopts the outdated definition of a partition 0 that has lost data.
+    /// After partition 0 has lost data, another partition adopts partition 0's outdated definition
+    /// of a queue.
     StaleDefinitionAdopted = "stale-definition-adopted", "P1";
     /// After its transaction has committed, a handler keeps waiting until the messages have been
     /// relayed to other partitions.

@@ -37,8 +37,8 @@ impl Component {
     }
 }
 
-/// Accounts for bytes that a component of this host holds, until it is dropped. Zero-sized outside
-/// a simulation.
+/// A guard that charges bytes to a component of this host until the guard is dropped. It is
+/// zero-sized outside a simulation.
 #[derive(Debug)]
 #[must_use = "the memory is accounted for only while this value is alive"]
 pub struct Holding {

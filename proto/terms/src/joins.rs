@@ -7,7 +7,8 @@ pub const FAN_IN_PREFIX: &str = "fan-in/";
 pub const EVENT_PREFIX: &str = "event/";
 /// The header in which a message that waited for an event carries the event's value, as JSON.
 pub const EVENT_HEADER: &str = "quorate-event";
-/// The header of a message that a timeout has published. Its value says what was missing.
+/// The header that marks a message as published because a fan-in or an event timed out. Its value
+/// says what was missing.
 pub const TIMEOUT_HEADER: &str = "quorate-timeout";
 /// The `field` detail of the error for a change that conflicts with the stored fan-in or event.
 pub const STEP_FIELD: &str = "step";

@@ -6,8 +6,8 @@ pub const QUEUE_NAME_BYTES_MAX: usize = 240;
 pub const ROUTING_KEY_BYTES_MAX: usize = 255;
 /// Most exchanges in a namespace.
 pub const EXCHANGES_MAX: u64 = 100_000;
-/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, this limit
-/// also applies in place of `TARGET_BINDINGS_MAX` and `FAN_OUT_MAX`.
+/// Most bindings to a namespace's auto-delete exchanges, in total. Before format version 6, this
+/// limit also applies in place of `TARGET_BINDINGS_MAX` and `FAN_OUT_MAX`.
 pub const BINDINGS_MAX: u64 = 1024;
 /// Most bindings to one queue or exchange. Deleting the queue or exchange must remove all its
 /// bindings in one Raft entry.
@@ -16,8 +16,8 @@ pub const TARGET_BINDINGS_MAX: u64 = 2048;
 pub const FAN_OUT_MAX: u64 = 10_000;
 /// Most routing keys of a message. They do not count against [`HEADERS_MAX`].
 pub const ROUTING_KEYS_MAX: usize = 1024;
-/// Largest value of a header in [`crate::routing::PACKED_HEADERS`] that is exempt from a message's
-/// header limits, in bytes. Only one header of each name is exempt.
+/// The headers in [`crate::routing::PACKED_HEADERS`] are exempt from a message's header limits if
+/// their value has at most this many bytes. Only one header of each name is exempt.
 pub const PACKED_HEADER_BYTES_MAX: usize = 128 * 1024;
 /// Most labels of a queue or an exchange, and most headers of a binding.
 pub const LABELS_MAX: usize = 32;
@@ -68,7 +68,8 @@ pub const QUEUES_MAX: u64 = 100_000;
 pub const SUBSCRIPTIONS_MAX: usize = 256;
 /// Most routes of a queue.
 pub const ROUTES_MAX: usize = 16;
-/// Most queues of a namespace whose routes begin with the same token. A wildcard counts as a token.
+/// Most queues in a namespace that have a route beginning with the same subject token. A wildcard
+/// counts as a token.
 pub const ROUTE_QUEUES_MAX: u64 = 1024;
 /// The name prefix of the headers that forwarding adds to a copy.
 pub const FORWARD_HEADER_PREFIX: &str = "forwarded-";
@@ -86,9 +87,9 @@ pub const FORWARD_HEADERS: [&str; 9] = [
 ];
 /// Headers that a schedule adds: its name, and the time of the occurrence in Unix milliseconds.
 pub const SCHEDULE_HEADERS: [&str; 2] = ["quorate-schedule", "quorate-schedule-due-ms"];
-/// Largest value of a header in `FORWARD_HEADERS` or `SCHEDULE_HEADERS` that is exempt from a
-/// message's header limits, in bytes. Only one header of each name is exempt. The exemption lets
-/// clients republish a message to which the cluster added these headers.
+/// The headers in `FORWARD_HEADERS` and `SCHEDULE_HEADERS` are exempt from a message's header
+/// limits if their value has at most this many bytes. Only one header of each name is exempt. The
+/// exemption lets clients republish a message to which the cluster added these headers.
 pub const OWN_HEADER_BYTES_MAX: usize = 2048;
 /// Most queues in a chain of forwards.
 pub const FORWARD_THROUGH_MAX: usize = 8;

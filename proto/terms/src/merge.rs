@@ -72,7 +72,8 @@ pub fn latest<T>(found: Vec<Option<T>>, published_at_ms: impl Fn(&T) -> u64) -> 
 }
 
 /// Whether a search for this id must be repeated once if it finds nothing. A message that waits for
-/// an event moves to its own partition at the signal or timeout, so the first search may miss it.
+/// an event moves to its target partition when the event is signalled or times out. The first
+/// search may miss the message during that move.
 pub fn may_have_moved(id: &str) -> bool {
     id.starts_with(EVENT_PREFIX)
 }

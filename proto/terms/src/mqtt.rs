@@ -93,7 +93,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Percent-encodes what a queue's name cannot have, and the characters in `more`.
+/// Percent-encodes the characters that queue names forbid, and the characters in `more`.
 fn escape(text: &str, more: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {

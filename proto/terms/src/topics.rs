@@ -6,8 +6,8 @@
 pub const EXCHANGE: &str = "amq.topic";
 /// A grant for subjects applies to topics if its pattern starts with this.
 pub const GRANT_PREFIX: &str = "amq.topic.";
-/// A prefix for a queue's `key_header`. It is followed by the number, from 1, of the topic level
-/// that becomes the message key.
+/// A queue's `key_header` setting starts with this prefix to make a topic level the message key.
+/// The level's number, counted from 1, follows the prefix.
 pub const KEY_LEVEL_PREFIX: &str = "quorate-topic-level:";
 
 /// The start of the name of an MQTT session's queue.
@@ -21,8 +21,9 @@ pub const STOMP_QUEUE_PREFIX: &str = "stomp-subscription-";
 /// forbids `+` in topics.
 const LITERAL_STAR: &str = "+";
 
-/// Whether this is a gateway's queue for an MQTT or STOMP subscriber. If the owner of such a queue
-/// loses a grant, the queue just stops receiving. For any other queue, the publish is refused.
+/// Whether this is a gateway's queue for an MQTT or STOMP subscriber. If the owner of a binding to
+/// such a queue loses a required grant, the queue just stops receiving. If the binding leads to any
+/// other queue, publishes that match it are refused.
 pub fn is_subscriber_queue(name: &str) -> bool {
     [
         MQTT_CLIENT_QUEUE_PREFIX,

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The header of a step's message, or of an unread signal, that names its run: `WORKFLOW/ID`.
+/// The header that names a run, as `WORKFLOW/ID`. Step messages and unread signals carry it.
 pub const RUN_HEADER: &str = "quorate-run";
-/// The release delay that marks a workflow run as never executed by the worker that releases it.
-/// The next worker then need not assume that a step was interrupted.
+/// A worker releases a workflow run with this delay to signal that it never executed the run. The
+/// next worker then need not assume that a step was interrupted.
 pub const UNOPENED_DELAY_MS: u64 = 1;
-/// The header of a step's message that names the step, such as `bank#1`.
+/// The header that names the step that a message belongs to, such as `bank#1`.
 pub const STEP_HEADER: &str = "quorate-step";
 /// The header with a workflow step's id. It is set if the step's message starts a child run, or has
 /// an id other than the step's. A child run derives its step ids and random values from this
@@ -17,7 +17,7 @@ pub const SEED_HEADER: &str = "quorate-seed";
 /// The header with the destination of a step's message, `QUEUE/ID/SUBSCRIPTION`. It tells the
 /// step's own message apart from copies of it, such as forwarded ones.
 pub const TARGET_HEADER: &str = "quorate-target";
-/// The header of an unread signal that names its event.
+/// The header that holds the event name of an unread signal.
 pub const SIGNAL_HEADER: &str = "quorate-signal";
 
 /// The words by which `quorate chaos` recognizes that a run does not match its journal.
@@ -252,8 +252,8 @@ pub fn likely_partition(id: &str, partitions: u32) -> u32 {
         .unwrap_or(0)
 }
 
-/// A run's place in the list of all partitions: unfinished runs, oldest first, and then each
-/// finished state, newest first.
+/// A run's place in the merged list of all partitions' runs. Unfinished runs come first, oldest
+/// first. The runs of each finished state follow, newest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
     /// See [`RunState::section`].
@@ -306,9 +306,9 @@ pub struct Page<T> {
 }
 
 impl<T> Page<T> {
-    /// Merges the pages of a workflow's partitions. The result stops where the first of those pages
-    /// ends. Beyond that point, runs that the partition has not returned yet may sort before the
-    /// other partitions' runs.
+    /// Merges one page from each of a workflow's partitions. The result stops at the lowest `next`
+    /// cursor of those pages. Beyond that cursor, one partition may have runs that it has not
+    /// returned yet, so the merged list could have gaps.
     pub fn merge(pages: impl IntoIterator<Item = Self>, limit: usize) -> Self {
         let mut runs = Vec::new();
         let mut next: Option<Cursor> = None;
@@ -347,7 +347,7 @@ mod tests {
         }
     }
 
-    fn at(order: u64) -> Cursor {
+    fn cursor_at(order: u64) -> Cursor {
         Cursor {
             order,
             ..Cursor::default()
@@ -356,8 +356,8 @@ mod tests {
 
     fn page(orders: &[u64], next: Option<u64>) -> Page<()> {
         Page {
-            runs: orders.iter().map(|order| (at(*order), ())).collect(),
-            next: next.map(at),
+            runs: orders.iter().map(|order| (cursor_at(*order), ())).collect(),
+            next: next.map(cursor_at),
         }
     }
 
@@ -370,7 +370,10 @@ mod tests {
 
     #[test]
     fn cursors_states_and_implicit_ids_survive_their_text_form() {
-        assert_eq!(at(u64::MAX).to_string().parse(), Ok(at(u64::MAX)));
+        assert_eq!(
+            cursor_at(u64::MAX).to_string().parse(),
+            Ok(cursor_at(u64::MAX))
+        );
         assert!("1.2.3".parse::<Cursor>().is_err());
         assert_eq!(parse_implicit_id(&implicit_id(3, 17)), Some((3, 17)));
         for state in RunState::ALL {

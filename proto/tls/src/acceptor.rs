@@ -36,8 +36,8 @@ impl Acceptor {
         self.config.get().expires
     }
 
-    /// Accepts clients of `cluster` that speak `protocol`: all of them, or those with a certificate
-    /// of `client_ca`.
+    /// Accepts clients of `cluster` that speak `protocol`. If `client_ca` is set, each client must
+    /// present a certificate from that CA.
     ///
     /// # Errors
     /// A file cannot be used.
@@ -91,7 +91,7 @@ impl Acceptor {
                 .as_deref()
                 .map(|ca| client_verifier(ca, certificate))
                 .transpose()?;
-            config(&identity, verifier, protocol)
+            load_server_config(&identity, verifier, protocol)
         };
         Ok(Self {
             config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?,
@@ -111,7 +111,7 @@ impl Acceptor {
                 cluster: of.clone(),
                 chain: client_verifier(&ca, Certificate::Required)?,
             };
-            config(&identity, Some(Arc::new(verifier)), HTTP_2)
+            load_server_config(&identity, Some(Arc::new(verifier)), HTTP_2)
         };
         Ok(Self {
             config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?,
@@ -144,7 +144,7 @@ fn client_verifier(
     ca: &Path,
     certificate: Certificate,
 ) -> Result<Arc<dyn ClientCertVerifier>, Error> {
-    let roots = Arc::new(files::roots(ca)?);
+    let roots = Arc::new(files::load_roots(ca)?);
     let builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
     let builder = match certificate {
         Certificate::Required => builder,
@@ -153,7 +153,7 @@ fn client_verifier(
     builder.build().map_err(|e| Error::of(ca, e))
 }
 
-fn config(
+fn load_server_config(
     identity: &Identity,
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     protocol: &[u8],

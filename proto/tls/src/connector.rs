@@ -42,12 +42,12 @@ impl Connector {
             .collect();
         let make = move || {
             let (roots, path) = match &ca {
-                Some(ca) => (files::roots(ca)?, ca.as_path()),
+                Some(ca) => (files::load_roots(ca)?, ca.as_path()),
                 None => (system_roots()?, Path::new("")),
             };
             let verifier =
                 WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
-            config(verifier.map_err(|e| Error::of(path, e))?, identity.as_ref())
+            load_client_config(verifier.map_err(|e| Error::of(path, e))?, identity.as_ref())
         };
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
     }
@@ -59,14 +59,14 @@ impl Connector {
     pub fn to_members(identity: Identity, ca: PathBuf, cluster: String) -> Result<Self, Error> {
         let read = [identity.cert.clone(), identity.key.clone(), ca.clone()];
         let make = move || {
-            let roots = files::roots(&ca)?;
+            let roots = files::load_roots(&ca)?;
             let algorithms = provider().signature_verification_algorithms;
             let verifier = MemberServerVerifier {
                 cluster: cluster.clone(),
                 roots,
                 algorithms,
             };
-            config(Arc::new(verifier), Some(&identity))
+            load_client_config(Arc::new(verifier), Some(&identity))
         };
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
     }
@@ -104,7 +104,7 @@ fn system_roots() -> Result<RootCertStore, Error> {
     Ok(roots)
 }
 
-fn config(
+fn load_client_config(
     verifier: Arc<dyn ServerCertVerifier>,
     identity: Option<&Identity>,
 ) -> Result<ClientConfig, Error> {

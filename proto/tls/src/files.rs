@@ -140,7 +140,7 @@ pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 }
 
 /// Loads trusted CA certificates.
-pub(crate) fn roots(path: &Path) -> Result<RootCertStore, Error> {
+pub(crate) fn load_roots(path: &Path) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
         roots.add(certificate).map_err(|e| Error::of(path, e))?;
@@ -152,7 +152,7 @@ pub(crate) fn roots(path: &Path) -> Result<RootCertStore, Error> {
 mod tests {
     use super::*;
 
-    fn file(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {
+    fn write_temp_file(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, bytes).unwrap();
         file
@@ -162,13 +162,16 @@ mod tests {
     fn certificate_and_secret_files_may_have_a_bom_and_crlf_line_endings() {
         let clean = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
-        let read = |bytes: &[u8]| certificates(file(bytes).path()).unwrap();
+        let read = |bytes: &[u8]| certificates(write_temp_file(bytes).path()).unwrap();
         assert_eq!(
             read(saved.repeat(2).as_bytes()),
             read(clean.repeat(2).as_bytes())
         );
         assert_eq!(read(&[b"caf\xe9\n", clean.as_bytes()].concat()).len(), 1);
-        assert_eq!(secret(file("\u{feff}token\r\n").path()).unwrap(), "token\n");
+        assert_eq!(
+            secret(write_temp_file("\u{feff}token\r\n").path()).unwrap(),
+            "token\n"
+        );
     }
 
     #[test]
@@ -182,7 +185,10 @@ mod tests {
             (b"\xff\xfe-\0", "UTF-16"),
         ] {
             assert!(
-                key(file(bytes).path()).unwrap_err().problem.contains(cause),
+                key(write_temp_file(bytes).path())
+                    .unwrap_err()
+                    .problem
+                    .contains(cause),
                 "{cause}"
             );
         }

@@ -1,5 +1,5 @@
-//! Encryption and authentication for clients and nodes: TLS 1.2 and 1.3, with certificates and keys
-//! in PEM files that are reloaded when they change.
+//! Encryption and authentication for clients and nodes, using TLS 1.2 and 1.3. Certificates and
+//! keys come from PEM files, which are reloaded when they change.
 //!
 //! A cluster member's certificate contains the name `quorate://CLUSTER/node/NAME` ([`names`]).
 //! Members authenticate each other by that name, regardless of their addresses.

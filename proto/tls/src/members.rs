@@ -1,5 +1,5 @@
-//! Mutual authentication of cluster members, by the cluster's CA and a member name in the
-//! certificate.
+//! Mutual authentication of cluster members. A member's certificate must come from the cluster's CA
+//! and contain a member name.
 
 use std::sync::Arc;
 
