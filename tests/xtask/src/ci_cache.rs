@@ -2,8 +2,9 @@
 
 use crate::run::{command, root};
 
-/// Runs a shell script in a new repository, where `cached` runs a shell command through the cache.
-fn check(name: &str, script: &str) {
+/// Asserts that a shell script succeeds in a new repository. The script can call the shell function
+/// `cached` to run a command through `.ci/cached`.
+fn assert_script_passes(name: &str, script: &str) {
     let dir = std::env::temp_dir().join(format!("quorate ci {name} {}", std::process::id()));
     let setup = r#"
         mkdir -p "$2/clone"; cd "$2/clone"; git init -q
@@ -39,7 +40,7 @@ fn ci_cache_holds_only_files_committed_to_git_and_earlier_build_output() {
         cached 'stat -c %y same | cmp target/time'
         status=0; cached 'exit 7' || status=$?; test $status = 7
     "#;
-    check("exact", script);
+    assert_script_passes("exact", script);
 }
 
 #[test]
@@ -52,5 +53,5 @@ fn a_damaged_or_oversized_cache_is_replaced() {
         test "$(du -sm "$QUORATE_CI_CACHE" | cut -f1)" -le 2
         cached 'grep 1 same'
     "#;
-    check("replaced", script);
+    assert_script_passes("replaced", script);
 }

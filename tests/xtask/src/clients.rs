@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use crate::run::{both, cargo, command, root, run};
+use crate::run::{cargo, command, root, run, run_in_parallel};
 use crate::summary::step;
 use crate::unchanged::skip_or_run;
 
@@ -48,17 +48,17 @@ pub fn test() -> bool {
             .fold(true, |all, passed| all & passed)
     };
     // The first five suites run in sequence, because they share the files of the native modules.
-    both(
+    run_in_parallel(
         || all(&[PYTHON, TYPESCRIPT, CONFORMANCE, CHAOS, RELAYS]),
         || all(&[AMQP, KAFKA]),
     )
 }
 
-pub fn packages() -> bool {
+pub fn check_packages() -> bool {
     build() && check(PYTHON, "package") & check(TYPESCRIPT, "package") & package_client_crates()
 }
 
-pub fn dist(parts: &[&str]) -> bool {
+pub fn build_release(parts: &[&str]) -> bool {
     run(command("tests/release/build.sh").args(parts))
 }
 
@@ -89,7 +89,7 @@ pub fn build() -> bool {
 }
 
 /// The output directory of a Cargo profile.
-pub fn built(profile: &str) -> PathBuf {
+pub fn profile_dir(profile: &str) -> PathBuf {
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
     root().join(target).join(profile)
@@ -104,8 +104,8 @@ pub fn check_with(profile: &str, folder: &str, what: &str) -> bool {
     let mut script = command(&format!("{folder}/check.sh"));
     script
         .arg(what)
-        .env("QUORATE_BIN", built(profile).join("quorate"));
-    script.env("QUORATE_NATIVE_DIR", built("debug"));
+        .env("QUORATE_BIN", profile_dir(profile).join("quorate"));
+    script.env("QUORATE_NATIVE_DIR", profile_dir("debug"));
     // The AMQP and Kafka suites run in parallel with the others, so give them their own port range.
     // Otherwise another suite could take the port of a killed node.
     if [AMQP, KAFKA].contains(&folder) {

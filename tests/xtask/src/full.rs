@@ -5,15 +5,15 @@ use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
-use crate::run::{self, PRODUCT, SIMULATOR, cargo, command, output, root};
-use crate::summary::{run_tests, skip, step};
-use crate::tiers::{build, has_nextest, runner, soak};
+use crate::run::{self, PRODUCT, SIMULATOR, cargo, command, root, shell_output};
+use crate::summary::{record_skip, run_tests, step};
+use crate::tiers::{build, has_nextest, soak, test_command};
 use crate::{clients, fuzz, lint, tools};
 
 type Step = (&'static str, fn() -> bool);
 
 const STEPS: [Step; 17] = [
-    ("lints", lint::everything_else),
+    ("lints", lint::run_full_tier_lints),
     ("benchmarks", run_benchmarks),
     ("site", || clients::check("docs", "site")),
     ("product", || run_ignored_tests(PRODUCT)),
@@ -36,7 +36,7 @@ const STEPS: [Step; 17] = [
     ("kubernetes", || {
         clients::build() && clients::check(clients::KUBERNETES, "test")
     }),
-    ("packages", clients::packages),
+    ("packages", clients::check_packages),
     ("release", run_release_checks),
     ("model", run_more_model_cases),
     ("simulator", || run_ignored_tests(SIMULATOR)),
@@ -76,7 +76,7 @@ pub fn run(options: &Options<'_>) -> bool {
     // Recorded passes are valid only for a clean checkout of the same commit. The fuzz corpus is
     // exempt, because fuzzing adds files to it.
     let commit = || {
-        output(
+        shell_output(
             r#"test -z "$(git status --porcelain -- ':!tests/fuzz/corpus')" && git rev-parse HEAD"#,
         )
     };
@@ -95,9 +95,9 @@ fn run_steps(
         let record = records.join(name);
         let before = commit();
         if options.skip.contains(name) {
-            skip(name, "--skip");
+            record_skip(name, "--skip");
         } else if options.resume && before.is_some() && fs::read_to_string(&record).ok() == before {
-            skip(name, "passed on this commit");
+            record_skip(name, "passed on this commit");
         } else {
             let passed = step(name, work);
             let tested = commit()
@@ -118,7 +118,7 @@ fn run_ignored_tests(manifest: &str) -> bool {
     } else {
         "--tests -- --ignored --skip ::how_"
     };
-    build(manifest) && run_tests(runner(manifest, "full", only))
+    build(manifest) && run_tests(test_command(manifest, "full", only))
 }
 
 fn run_benchmarks() -> bool {
@@ -142,13 +142,13 @@ fn run_kafka_suites() -> bool {
 /// Runs the release checks with an optimised server. They include the container image's size limit,
 /// which the ordinary tests cannot check with their unoptimised build.
 fn run_release_checks() -> bool {
-    let server = clients::built("dist").join("quorate");
+    let server = clients::profile_dir("dist").join("quorate");
     let image = || run::run(command("helm/image/test.sh").arg(&server));
-    clients::dist(&[]) && clients::check("tests/release", "test") & step("image", image)
+    clients::build_release(&[]) && clients::check("tests/release", "test") & step("image", image)
 }
 
 fn run_more_model_cases() -> bool {
-    let mut tests = runner(PRODUCT, "full", "--test model");
+    let mut tests = test_command(PRODUCT, "full", "--test model");
     tests.env("QUORATE_CASES", "1000");
     run_tests(tests)
 }

@@ -1,6 +1,6 @@
 //! Runs the static checks: formatting, Clippy, rustdoc, the web console and licences.
 
-use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, root, run};
+use crate::run::{PRODUCT, SIMULATOR, cargo, command, root, run, run_in_parallel};
 use crate::summary::step;
 
 const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
@@ -9,7 +9,7 @@ const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
 const RUSTDOC: &str =
     r#"build.rustdocflags=["-D","warnings","-A","rustdoc::private_intra_doc_links"]"#;
 
-fn each_workspace(args: &str, more: &[&str]) -> bool {
+fn cargo_in_each_workspace(args: &str, more: &[&str]) -> bool {
     WORKSPACES
         .iter()
         .all(|manifest| cargo(&format!("{args} --manifest-path {manifest}"), more))
@@ -17,21 +17,21 @@ fn each_workspace(args: &str, more: &[&str]) -> bool {
 
 pub fn format() -> bool {
     step("formatting", || {
-        each_workspace("fmt --all", &["--", "--check"])
+        cargo_in_each_workspace("fmt --all", &["--", "--check"])
     })
 }
 
 /// What CI checks before the tests.
 pub fn lint() -> bool {
     let clippy = || {
-        each_workspace(
+        cargo_in_each_workspace(
             "clippy --profile test --workspace --all-targets --locked",
             &["--", "-D", "warnings"],
         )
     };
     // Clippy often compiles only one crate at a time, so other checks run in parallel with it.
     format()
-        && both(
+        && run_in_parallel(
             || step("Clippy", clippy),
             || {
                 step("ShellCheck", || run(&mut command("tests/shellcheck.sh")))
@@ -52,7 +52,7 @@ fn check_console() -> bool {
 }
 
 /// The additional static checks that `cargo xtask full` runs.
-pub fn everything_else() -> bool {
+pub fn run_full_tier_lints() -> bool {
     // Select the whole workspace, so that dependencies keep their features and are not rebuilt.
     let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
     let simulator = format!("doc --no-deps --locked --manifest-path {SIMULATOR} --config");
@@ -62,10 +62,10 @@ pub fn everything_else() -> bool {
         && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
         && step("simulator documentation", || cargo(&simulator, &[RUSTDOC]))
         // Skip the advisories check, which needs a database that not every machine can reach.
-        && step("licences and bans", || each_workspace("deny", &["check", "bans", "licenses", "sources"]))
+        && step("licences and bans", || cargo_in_each_workspace("deny", &["check", "bans", "licenses", "sources"]))
 }
 
 pub fn fix() -> bool {
-    each_workspace("fmt --all", &[])
-        && each_workspace("clippy --fix --allow-dirty --workspace --all-targets", &[])
+    cargo_in_each_workspace("fmt --all", &[])
+        && cargo_in_each_workspace("clippy --fix --allow-dirty --workspace --all-targets", &[])
 }

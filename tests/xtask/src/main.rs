@@ -47,8 +47,8 @@ fn main() -> ExitCode {
     let done = match args.as_slice() {
         ["check"] => tiers::check(),
         ["test"] => tiers::test(),
-        ["test", parts @ ..] => tiers::named(parts),
-        ["suites"] => tiers::suites(),
+        ["test", parts @ ..] => tiers::run_matching_tests(parts),
+        ["suites"] => tiers::run_suites(),
         ["full", args @ ..] => match full::Options::parse(args) {
             Ok(options) => full::run(&options),
             Err(problem) => {
@@ -56,14 +56,14 @@ fn main() -> ExitCode {
                 return ExitCode::from(2);
             }
         },
-        ["dist", parts @ ..] => clients::dist(parts),
+        ["dist", parts @ ..] => clients::build_release(parts),
         ["clients"] => clients::build() && clients::test(),
         ["tidy"] => tiers::tidy(),
         ["lint"] => lint::lint(),
-        ["verify"] => lint::lint() && tiers::test() & tiers::suites(),
+        ["verify"] => lint::lint() && tiers::test() & tiers::run_suites(),
         ["generate"] => generate::run(),
         ["fix"] => lint::fix(),
-        ["sim", rest @ ..] => tiers::sim(rest),
+        ["sim", rest @ ..] => tiers::run_simulator(rest),
         ["fuzz"] => fuzz::run("60"),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["soak"] => tiers::soak("0..1000"),

@@ -52,11 +52,11 @@ pub fn run(command: &mut Command) -> bool {
 
 /// Whether a shell command succeeds. It prints nothing.
 pub fn succeeds(script: &str) -> bool {
-    output(script).is_some()
+    shell_output(script).is_some()
 }
 
 /// A shell command's standard output, or `None` if it fails.
-pub fn output(script: &str) -> Option<String> {
+pub fn shell_output(script: &str) -> Option<String> {
     let output = command("sh")
         .args(["-c", script])
         .output()
@@ -66,7 +66,7 @@ pub fn output(script: &str) -> Option<String> {
 }
 
 /// Runs two jobs in parallel, and returns whether both succeeded.
-pub fn both(one: impl FnOnce() -> bool, other: impl FnOnce() -> bool + Send) -> bool {
+pub fn run_in_parallel(one: impl FnOnce() -> bool, other: impl FnOnce() -> bool + Send) -> bool {
     std::thread::scope(|scope| {
         let other = scope.spawn(other);
         one() & other.join().unwrap_or(false)

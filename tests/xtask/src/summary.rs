@@ -35,7 +35,7 @@ impl Summary {
     };
 
     /// Parses one output line of nextest or `cargo test`. nextest indents a failed test's output.
-    fn read(&mut self, line: &str) {
+    fn parse_output_line(&mut self, line: &str) {
         self.read_panic(line.trim());
         let words: Vec<&str> = line
             .split([' ', ',', ';'])
@@ -79,7 +79,7 @@ impl Summary {
     }
 }
 
-fn summary() -> MutexGuard<'static, Summary> {
+fn lock_summary() -> MutexGuard<'static, Summary> {
     SUMMARY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -92,14 +92,14 @@ pub fn step(name: &str, work: impl FnOnce() -> bool) -> bool {
     let result = if done { "ok" } else { "FAILED" };
     let seconds = began.elapsed().as_secs();
     println!("== {name}: {result} after {seconds} s");
-    summary()
+    lock_summary()
         .steps
         .push(format!("{result:8}{seconds:5} s  {name}"));
     done
 }
 
-pub fn skip(name: &str, why: &str) {
-    summary()
+pub fn record_skip(name: &str, why: &str) {
+    lock_summary()
         .steps
         .push(format!("{:17}{name}: {why}", "skipped"));
 }
@@ -116,7 +116,7 @@ pub fn run_tests(mut command: Command) -> bool {
             for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
                 let line = String::from_utf8_lossy(&line);
                 println!("{line}");
-                summary().read(&line);
+                lock_summary().parse_output_line(&line);
             }
         });
         // Move the command into this call: dropping it closes the pipe, which ends the reader.
@@ -125,11 +125,11 @@ pub fn run_tests(mut command: Command) -> bool {
 }
 
 pub fn runs_started() -> u64 {
-    summary().started
+    lock_summary().started
 }
 
 pub fn tests_run() -> u64 {
-    let summary = summary();
+    let summary = lock_summary();
     summary.passed + summary.failed
 }
 
@@ -141,7 +141,7 @@ pub fn print(done: bool) {
         failures,
         panics,
         ..
-    } = &*summary();
+    } = &*lock_summary();
     if steps.len() < 2 {
         return;
     }
@@ -172,7 +172,9 @@ test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured
      Summary [   1.0s] 9 tests run: 7 passed (1 slow), 1 failed, 1 timed out, 4 skipped
         FAIL [   0.1s] (2/9) quorate-cli::blackbox c::d";
     let mut summary = Summary::EMPTY;
-    output.lines().for_each(|line| summary.read(line));
+    output
+        .lines()
+        .for_each(|line| summary.parse_output_line(line));
     assert_eq!((summary.passed, summary.failed), (10, 3));
     assert_eq!(summary.failures, ["a::b", "c::d"]);
     let panic = "thread 'c::d' (7) panicked at c.rs:1:5: it is wrong";

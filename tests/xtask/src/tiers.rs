@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, succeeds};
+use crate::run::{PRODUCT, SIMULATOR, cargo, command, run_in_parallel, succeeds};
 use crate::summary::{run_tests, runs_started, step, tests_run};
 use crate::unchanged::skip_or_run;
 use crate::{clients, lint};
@@ -72,7 +72,7 @@ pub fn tidy() -> bool {
 /// the same features as for `test` and can reuse that build.
 pub fn check() -> bool {
     // The skipped test fills entries to their limits, which takes a minute.
-    let mut tests = runner(
+    let mut tests = test_command(
         PRODUCT,
         "check",
         "--lib --bins --test machine --test model -- --skip within_the_row_access_limit",
@@ -142,11 +142,11 @@ fn build_simulator_during(tests: impl FnOnce() -> bool) -> bool {
         let _running = running;
         tests()
     };
-    both(run, build)
+    run_in_parallel(run, build)
 }
 
 /// Runs the Rust tests whose names contain one of `parts`.
-pub fn named(parts: &[&str]) -> bool {
+pub fn run_matching_tests(parts: &[&str]) -> bool {
     let of = |name, manifest| build(manifest) && run_test_step(name, manifest, &parts.join(" "));
     let done = of("product tests", PRODUCT) & of("simulator tests", SIMULATOR);
     if done && tests_run() == 0 {
@@ -158,7 +158,7 @@ pub fn named(parts: &[&str]) -> bool {
 
 /// Runs the suites that CI needs in addition to `test`. The suites with real processes spend much
 /// time waiting, so the simulations run in parallel with them.
-pub fn suites() -> bool {
+pub fn run_suites() -> bool {
     let slow = format!("{NO_CHART} -- {}", SLOW_MODULES.join(" "));
     let processes = || run_test_step("slow product tests", PRODUCT, &slow) & clients::test();
     let others = format!("-- --skip {}", SHORT_SIMULATIONS.join(" --skip "));
@@ -174,10 +174,10 @@ pub fn suites() -> bool {
         && step("CI cache", || {
             run_cargo_test("test --quiet --locked --package xtask -- --ignored")
         }) & run_test_step("chart", PRODUCT, "--test chart")
-            & both(processes, simulations)
+            & run_in_parallel(processes, simulations)
 }
 
-pub fn sim(args: &[&str]) -> bool {
+pub fn run_simulator(args: &[&str]) -> bool {
     cargo(
         &format!("run --quiet --locked --manifest-path {SIMULATOR} --"),
         args,
@@ -185,11 +185,11 @@ pub fn sim(args: &[&str]) -> bool {
 }
 
 pub fn soak(seeds: &str) -> bool {
-    sim(&["sweep", "--seeds", seeds, "--seconds", "30"])
+    run_simulator(&["sweep", "--seeds", seeds, "--seconds", "30"])
 }
 
 fn run_test_step(name: &str, manifest: &str, args: &str) -> bool {
-    step(name, || run_tests(runner(manifest, "default", args)))
+    step(name, || run_tests(test_command(manifest, "default", args)))
 }
 
 fn run_cargo_test(args: &str) -> bool {
@@ -230,7 +230,7 @@ pub fn has_nextest() -> bool {
 
 /// The test command: nextest with a profile from `.config/nextest.toml` if it is installed,
 /// otherwise `cargo test`.
-pub fn runner(manifest: &str, profile: &str, args: &str) -> Command {
+pub fn test_command(manifest: &str, profile: &str, args: &str) -> Command {
     let runner = match has_nextest() {
         true => format!("nextest run --no-tests=warn --profile {profile}"),
         false => "test --no-fail-fast".to_owned(),

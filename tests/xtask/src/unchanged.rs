@@ -1,13 +1,13 @@
 //! Skips a suite if the CI cache records that it passed on identical inputs.
 //!
-//! Every committed file is an input unless the suite lists it as unread, so an incomplete list
-//! only makes the suite run more often.
+//! Every committed file is an input, except under the paths that the suite declares it never reads.
+//! Omitting a path from that list only makes the suite run more often.
 
 use std::fs;
 use std::path::Path;
 
 use crate::run::{command, root};
-use crate::summary::skip;
+use crate::summary::record_skip;
 
 /// The environment variable that names the directory of recorded passes. Only `.ci/cached` sets it.
 const RECORDS: &str = "QUORATE_CI_PASSED";
@@ -15,12 +15,12 @@ const RECORDS: &str = "QUORATE_CI_PASSED";
 /// Runs `suite`, unless it has passed and only files under the paths `unread` have changed since.
 pub fn skip_or_run(name: &str, unread: &[&str], suite: impl FnOnce() -> bool) -> bool {
     match std::env::var_os(RECORDS) {
-        Some(records) => run_in(root(), Path::new(&records), name, unread, suite),
+        Some(records) => skip_or_run_in(root(), Path::new(&records), name, unread, suite),
         None => suite(),
     }
 }
 
-fn run_in(
+fn skip_or_run_in(
     checkout: &Path,
     records: &Path,
     name: &str,
@@ -28,13 +28,14 @@ fn run_in(
     suite: impl FnOnce() -> bool,
 ) -> bool {
     let record = records.join(name.replace('/', "-"));
-    let before = inputs(checkout, unread);
+    let before = fingerprint_inputs(checkout, unread);
     if before.is_some() && fs::read(&record).ok() == before {
-        skip(name, "passed on identical inputs");
+        record_skip(name, "passed on identical inputs");
         return true;
     }
     let passed = suite();
-    let tested = inputs(checkout, unread).filter(|after| passed && before.as_ref() == Some(after));
+    let tested = fingerprint_inputs(checkout, unread)
+        .filter(|after| passed && before.as_ref() == Some(after));
     fs::create_dir_all(records)
         .and_then(|()| fs::write(record, tested.unwrap_or_default()))
         .expect("the cache is writable");
@@ -43,7 +44,7 @@ fn run_in(
 
 /// The suite's inputs: file hashes, tool versions and test environment variables. `None` if the
 /// checkout has uncommitted changes.
-fn inputs(checkout: &Path, unread: &[&str]) -> Option<Vec<u8>> {
+fn fingerprint_inputs(checkout: &Path, unread: &[&str]) -> Option<Vec<u8>> {
     let script = r#"
         test -z "$(git status --porcelain)"
         git ls-files --stage -- "$@"
@@ -84,7 +85,7 @@ fn suite_is_skipped_only_after_it_passed_on_the_same_inputs() {
             shell.args(["-ec", &format!("{commit}; {change}")])
         ));
         let mut has_run = false;
-        let passed = run_in(&dir, &dir.join(".git/passed"), "suite", &["unread"], || {
+        let passed = skip_or_run_in(&dir, &dir.join(".git/passed"), "suite", &["unread"], || {
             has_run = true;
             passes
         });

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::tables::{Choice, Value};
-use super::text::{join, kebab, rust_doc};
+use super::text::{join, rust_doc, to_kebab_case};
 
 pub fn render(list: &str, choices: &[Choice]) -> Option<String> {
     match list {
-        "labels-en" => Some(labels(choices, |value| &value.en)),
-        "labels-ru" => Some(labels(choices, |value| &value.ru)),
+        "labels-en" => Some(render_labels(choices, |value| &value.en)),
+        "labels-ru" => Some(render_labels(choices, |value| &value.ru)),
         _ => choices
             .iter()
             .map(|it| Some(render_row(list, it)? + "\n"))
@@ -17,33 +17,33 @@ pub fn render(list: &str, choices: &[Choice]) -> Option<String> {
 }
 
 /// Emits one label per value name, since settings can share a value such as `none`.
-fn labels(choices: &[Choice], label: fn(&Value) -> &String) -> String {
-    let line = |it: &Value| format!("'choice.{}': '{}',\n", kebab(&it.name), label(it));
+fn render_labels(choices: &[Choice], label: fn(&Value) -> &String) -> String {
+    let line = |it: &Value| format!("'choice.{}': '{}',\n", to_kebab_case(&it.name), label(it));
     let values = choices.iter().flat_map(|choice| &choice.values);
     BTreeSet::from_iter(values.map(line)).into_iter().collect()
 }
 
 fn render_row(list: &str, choice: &Choice) -> Option<String> {
     let Choice { name, values, .. } = choice;
-    let rust = choice.rust();
-    let variants = join(values, ", ", Value::variant);
+    let rust = choice.rust_enum_name();
+    let variants = join(values, ", ", Value::variant_name);
     Some(match list {
         "client" => client_enum(choice),
         "binding" => format!("choices!({rust}: {variants});"),
         "grpc" => {
-            let known = join(values, ", ", |it| kebab(&it.name));
+            let known = join(values, ", ", |it| to_kebab_case(&it.name));
             format!("choice!({name}: {variants}; {known:?});")
         }
         "http" => {
             let meanings = join(values, " ", |it| {
-                format!("`{}`: {}", kebab(&it.name), it.doc)
+                format!("`{}`: {}", to_kebab_case(&it.name), it.doc)
             });
             let doc = rust_doc(&format!("{} {meanings}", choice.doc));
             let variant = |it: &Value| match it.name.contains('_') {
-                true => format!("#[serde(alias = {:?})] {}", it.name, it.variant()),
-                false => it.variant(),
+                true => format!("#[serde(alias = {:?})] {}", it.name, it.variant_name()),
+                false => it.variant_name(),
             };
-            block(&format!(
+            wrap_in_choice_macro(&format!(
                 "{doc}\n{name} {{ {} }}",
                 join(values, ", ", variant)
             ))
@@ -51,26 +51,30 @@ fn render_row(list: &str, choice: &Choice) -> Option<String> {
         "cli" => {
             let variant = |it: &Value| {
                 let doc = rust_doc(&it.doc);
-                format!("{doc}\n{} = {:?},", it.variant(), kebab(&it.name))
+                format!(
+                    "{doc}\n{} = {:?},",
+                    it.variant_name(),
+                    to_kebab_case(&it.name)
+                )
             };
-            block(&format!(
+            wrap_in_choice_macro(&format!(
                 "{name}Arg for {rust}:\n{}",
                 join(values, "\n", variant)
             ))
         }
         "definitions" => {
-            let variants = join(choice.default_first(), ", ", Value::variant);
+            let variants = join(choice.default_first(), ", ", Value::variant_name);
             format!("word!({rust}: {variants});")
         }
         "console" => {
-            let quote = |it: &Value| format!("'{}'", kebab(&it.name));
+            let quote = |it: &Value| format!("'{}'", to_kebab_case(&it.name));
             format!("{name}: [{}],", join(choice.default_first(), ", ", quote))
         }
         _ => return None,
     })
 }
 
-fn block(body: &str) -> String {
+fn wrap_in_choice_macro(body: &str) -> String {
     format!("choice! {{\n    {}\n}}", body.replace('\n', "\n    "))
 }
 
@@ -80,7 +84,7 @@ fn client_enum(choice: &Choice) -> String {
     let variant = |it: &Value| {
         let is_default = it.name == choice.default;
         let default = if is_default { "#[default]\n" } else { "" };
-        format!("{}\n{default}{},", rust_doc(&it.doc), it.variant())
+        format!("{}\n{default}{},", rust_doc(&it.doc), it.variant_name())
     };
     format!(
         "{doc}
@@ -91,6 +95,6 @@ pub enum {name} {{
 }}
 wire_numbers!({name}: {});",
         join(values, "\n", variant),
-        join(values, ", ", Value::variant)
+        join(values, ", ", Value::variant_name)
     )
 }

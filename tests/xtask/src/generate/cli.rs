@@ -5,11 +5,11 @@ use super::text::rust_doc;
 
 pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
     let name = &setting.name;
-    let field = setting.flag().replace('-', "_");
+    let field = setting.flag_name().replace('-', "_");
     let assign = |value: String| format!("spec.{name} = {value};");
     Some(match (list, &setting.kind) {
-        ("create-flags", _) => flag(setting, tables, true),
-        ("update-flags", _) => flag(setting, tables, false),
+        ("create-flags", _) => render_clap_field(setting, tables, true),
+        ("update-flags", _) => render_clap_field(setting, tables, false),
         ("create-spec", kind) => assign(match kind {
             Kind::Duration => format!("self.{field}.filter(is_set)"),
             Kind::Flag => format!("self.{field}.then_some(true)"),
@@ -27,14 +27,14 @@ pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> 
                 Kind::Choice(choice) => format!("choices::{choice}Arg::name({value})"),
                 _ => value,
             };
-            format!("({:?}, {value}.into()),", setting.wire())
+            format!("({:?}, {value}.into()),", setting.wire_name())
         }
-        _ => return definition(list, setting, &field),
+        _ => return render_definition_code(list, setting, &field),
     })
 }
 
-fn flag(setting: &Setting, tables: &Tables, is_create: bool) -> String {
-    let doc = tables.describe(setting, |it| format!("--{}", it.flag()));
+fn render_clap_field(setting: &Setting, tables: &Tables, is_create: bool) -> String {
+    let doc = tables.describe(setting, |it| format!("--{}", it.flag_name()));
     let doc = doc.trim_end_matches('.');
     let doc = rust_doc(&match (&setting.default, &setting.kind) {
         (Some(default), kind) if is_create => {
@@ -49,7 +49,7 @@ fn flag(setting: &Setting, tables: &Tables, is_create: bool) -> String {
         (None, _) | (_, Kind::Choice(_) | Kind::Flag) => format!("{doc}."),
         (Some(default), _) => format!("{doc}. 0 means {default}."),
     });
-    let field = setting.flag().replace('-', "_");
+    let field = setting.flag_name().replace('-', "_");
     let mut value = setting.rust_type("Duration").to_owned();
     let parser = match &setting.kind {
         Kind::Flag if is_create => return format!("{doc}\n#[arg(long)]\n{field}: bool,"),
@@ -69,7 +69,7 @@ fn flag(setting: &Setting, tables: &Tables, is_create: bool) -> String {
     format!("{doc}\n#[arg(long, {parser})]\n{field}: Option<{value}>,")
 }
 
-fn definition(list: &str, setting: &Setting, field: &str) -> Option<String> {
+fn render_definition_code(list: &str, setting: &Setting, field: &str) -> Option<String> {
     let name = &setting.name;
     let given = format!("spec.{name}.unwrap_or_default()");
     let [value, from_spec, to_spec] = match &setting.kind {

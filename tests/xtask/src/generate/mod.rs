@@ -1,4 +1,5 @@
-//! Fills the regions that list settings and error reasons, from the tables in `proto/tables/`.
+//! Generates the source code that lists settings and error reasons. It fills marked regions of
+//! source files from the tables in `proto/tables/`.
 //!
 //! A region lies between the comments `generated: LIST [TABLE [FIRST..LAST]]` and `end generated`.
 //! The range selects rows by name, includes both ends, and may omit either.

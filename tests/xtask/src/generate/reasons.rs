@@ -1,7 +1,7 @@
 //! Generates the lists of error reasons.
 
 use super::tables::Reason;
-use super::text::{pascal, python_doc, rust_doc, typescript_doc};
+use super::text::{python_doc, rust_doc, to_pascal_case, typescript_doc};
 
 pub fn render(list: &str, reasons: &[Reason]) -> Option<String> {
     let is_listed = |it: &&Reason| !it.skip.iter().any(|client| list.starts_with(client));
@@ -19,7 +19,7 @@ fn render_row(list: &str, reason: &Reason) -> Option<String> {
         retry,
         ..
     } = reason;
-    let name = pascal(code);
+    let name = to_pascal_case(code);
     Some(match list {
         "server-reasons" => format!("{}\n{name} = {code:?}, {retry}, {action:?};", rust_doc(doc)),
         "grpc-codes" => format!("Reason::{name} => Code::{},", reason.grpc),

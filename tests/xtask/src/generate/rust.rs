@@ -14,11 +14,11 @@ pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> 
 
 fn client_code(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
     let name = &setting.name;
-    let wire = setting.wire();
+    let wire = setting.wire_name();
     let value = setting.rust_type("Duration");
     Some(match (list, &setting.kind, setting.original) {
         ("spec-fields", ..) => {
-            let doc = rust_doc(&tables.doc(setting, |it| it.name.clone()));
+            let doc = rust_doc(&tables.describe_with_default(setting, |it| it.name.clone()));
             format!("{doc}\npub {name}: Option<{value}>,")
         }
         ("spec-builders", ..) => format!(
@@ -59,7 +59,7 @@ pub fn {name}(mut self, value: {value}) -> Self {{ self.{name} = Some(value); se
 
 fn binding_code(list: &str, setting: &Setting) -> Option<String> {
     let name = &setting.name;
-    let wire = setting.wire();
+    let wire = setting.wire_name();
     Some(match (list, &setting.kind) {
         ("binding-fields", _) => format!("{wire}: Option<{}>,", setting.rust_type("Millis")),
         ("binding-in", Kind::Duration) => format!("spec.{name} = duration(self.{wire});"),
@@ -85,12 +85,12 @@ fn binding_code(list: &str, setting: &Setting) -> Option<String> {
 }
 
 fn server_code(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
-    let wire = setting.wire();
+    let wire = setting.wire_name();
     let value = setting.rust_type("u64");
     let converted = match (list, &setting.kind, setting.original) {
         ("wire-names", ..) => return Some(format!("{wire},")),
         ("http-fields" | "http-kept-fields", ..) => {
-            let mut doc = tables.doc(setting, Setting::wire);
+            let mut doc = tables.describe_with_default(setting, Setting::wire_name);
             if list == "http-kept-fields" {
                 doc += " An update that leaves it out keeps it.";
             }

@@ -1,7 +1,7 @@
 //! Generates the code for a setting in the Python and TypeScript clients and the console.
 
 use super::tables::{Kind, Setting, Tables};
-use super::text::{camel, join, python_doc, typescript_doc};
+use super::text::{join, python_doc, to_camel_case, typescript_doc};
 
 pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> {
     let Setting { name, kind, .. } = setting;
@@ -9,7 +9,7 @@ pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> 
         let values = &tables.choice(choice).values;
         join(values, separator, |it| format!("{quote}{}{quote}", it.name))
     };
-    let label = |text: &String| format!("'setting.{}': '{text}',", setting.wire());
+    let label = |text: &String| format!("'setting.{}': '{text}',", setting.wire_name());
     Some(match list {
         "python" => {
             let value = match kind {
@@ -19,7 +19,7 @@ pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> 
                 Kind::Text => "str",
                 Kind::Choice(choice) => &format!("Literal[{}]", values(choice, '"', ", ")),
             };
-            let doc = python_doc(&tables.doc(setting, |it| it.name.clone()));
+            let doc = python_doc(&tables.describe_with_default(setting, |it| it.name.clone()));
             format!("{name}: {value} | None\n{doc}")
         }
         "typescript" => {
@@ -29,8 +29,10 @@ pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> 
                 Kind::Choice(choice) => &values(choice, '\'', " | "),
                 _ => "number",
             };
-            let doc = typescript_doc(&tables.doc(setting, |it| camel(&it.name)));
-            format!("{doc}\n{}?: {value};", camel(name))
+            let doc = typescript_doc(
+                &tables.describe_with_default(setting, |it| to_camel_case(&it.name)),
+            );
+            format!("{doc}\n{}?: {value};", to_camel_case(name))
         }
         "typescript-checks" => {
             let check = match kind {
@@ -42,7 +44,7 @@ pub fn render(list: &str, setting: &Setting, tables: &Tables) -> Option<String> 
                 Kind::Text => "string",
                 Kind::Choice(choice) => &format!("oneOf({})", values(choice, '\'', ", ")),
             };
-            format!("{}: {check},", camel(name))
+            format!("{}: {check},", to_camel_case(name))
         }
         "console-values" if *kind != Kind::Flag => console_field(setting),
         "console-flags" if *kind == Kind::Flag => console_field(setting),
@@ -66,7 +68,7 @@ fn console_field(setting: &Setting) -> String {
         [] => String::new(),
         all => format!(", needs: [{}]", join(all, ", ", |it| format!("'{it}'"))),
     };
-    let name = setting.wire();
-    let option = setting.flag();
+    let name = setting.wire_name();
+    let option = setting.flag_name();
     format!("{{ name: '{name}', kind: {kind}, option: '{option}'{needs} }},")
 }

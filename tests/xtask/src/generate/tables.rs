@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::text::{kebab, pascal};
+use super::text::{to_kebab_case, to_pascal_case};
 use crate::run::root;
 
 #[derive(Deserialize)]
@@ -98,7 +98,11 @@ impl Tables {
     }
 
     /// Like [`Self::describe`], followed by the default.
-    pub fn doc(&self, setting: &Setting, spell: fn(&Setting) -> String) -> String {
+    pub fn describe_with_default(
+        &self,
+        setting: &Setting,
+        spell: fn(&Setting) -> String,
+    ) -> String {
         let doc = self.describe(setting, spell);
         match &setting.default {
             Some(default) => format!("{doc} Default: {default}."),
@@ -109,15 +113,15 @@ impl Tables {
 
 impl Setting {
     /// The name in protobuf, JSON and the state machine.
-    pub fn wire(&self) -> String {
+    pub fn wire_name(&self) -> String {
         match self.kind {
             Kind::Duration => format!("{}_ms", self.name),
             _ => self.name.clone(),
         }
     }
 
-    pub fn flag(&self) -> String {
-        kebab(self.flag.as_ref().unwrap_or(&self.name))
+    pub fn flag_name(&self) -> String {
+        to_kebab_case(self.flag.as_ref().unwrap_or(&self.name))
     }
 
     /// The setting's Rust type. `duration` is the type to use for durations.
@@ -135,7 +139,7 @@ impl Setting {
 
 impl Choice {
     /// The name of the Rust client's enum.
-    pub fn rust(&self) -> &str {
+    pub fn rust_enum_name(&self) -> &str {
         self.rust.as_ref().unwrap_or(&self.name)
     }
 
@@ -149,7 +153,7 @@ impl Choice {
 }
 
 impl Value {
-    pub fn variant(&self) -> String {
-        pascal(&self.name)
+    pub fn variant_name(&self) -> String {
+        to_pascal_case(&self.name)
     }
 }

@@ -4,16 +4,16 @@
 /// columns.
 const COMMENT_COLUMNS: usize = 84;
 
-pub fn pascal(name: &str) -> String {
+pub fn to_pascal_case(name: &str) -> String {
     let capitalize = |word: &str| word[..1].to_uppercase() + &word[1..].to_lowercase();
     name.split('_').map(capitalize).collect()
 }
 
-pub fn camel(name: &str) -> String {
-    name[..1].to_owned() + &pascal(name)[1..]
+pub fn to_camel_case(name: &str) -> String {
+    name[..1].to_owned() + &to_pascal_case(name)[1..]
 }
 
-pub fn kebab(name: &str) -> String {
+pub fn to_kebab_case(name: &str) -> String {
     name.replace('_', "-")
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use quote::ToTokens;
 use syn::{Attribute, Fields, FnArg, ImplItem, Item, Signature, TraitItem, UseTree, Visibility};
 
-pub fn lines(src: &Path) -> Vec<String> {
+pub fn list_public_api(src: &Path) -> Vec<String> {
     let mut exported = BTreeSet::new();
     for item in parse(&src.join("lib.rs")) {
         if let Item::Use(syn::ItemUse {
@@ -20,7 +20,9 @@ pub fn lines(src: &Path) -> Vec<String> {
             collect_use_names(&tree, &mut exported);
         }
     }
-    let described = items(src).into_iter().filter_map(|item| describe(&item));
+    let described = parse_recursively(src)
+        .into_iter()
+        .filter_map(|item| render_item(&item));
     let public = described.filter(|(name, _)| exported.contains(name));
     let lines = public
         .flat_map(|(name, lines)| lines.into_iter().map(move |line| format!("{name}: {line}")));
@@ -33,10 +35,10 @@ fn parse(file: &Path) -> Vec<Item> {
         .items
 }
 
-fn items(path: &Path) -> Vec<Item> {
+fn parse_recursively(path: &Path) -> Vec<Item> {
     match fs::read_dir(path) {
         Ok(folder) => folder
-            .flat_map(|entry| items(&entry.expect("a file").path()))
+            .flat_map(|entry| parse_recursively(&entry.expect("a file").path()))
             .collect(),
         Err(_) => parse(path),
     }
@@ -56,7 +58,7 @@ fn collect_use_names(tree: &UseTree, found: &mut BTreeSet<String>) {
 }
 
 /// Renders tokens as text, normalised so that formatting makes no difference.
-fn text(tokens: &impl ToTokens) -> String {
+fn render_tokens(tokens: &impl ToTokens) -> String {
     let tight = [
         (" ,", ","),
         (" ::", "::"),
@@ -79,27 +81,27 @@ fn text(tokens: &impl ToTokens) -> String {
 }
 
 /// The name of the type or function that an item belongs to, and its lines in the API listing.
-fn describe(item: &Item) -> Option<(String, Vec<String>)> {
+fn render_item(item: &Item) -> Option<(String, Vec<String>)> {
     let (name, lines) = match item {
         Item::Struct(item) if is_public(&item.vis) => {
             let public = item.fields.iter().filter(|field| is_public(&field.vis));
-            let mut lines: Vec<String> = public.map(field).collect();
+            let mut lines: Vec<String> = public.map(render_field).collect();
             // Callers can construct or destructure this struct, so a new field would break them.
             if lines.len() == item.fields.len() && is_exhaustive(&item.attrs) {
-                lines.push(format!("has only {}", fields(&item.fields)));
+                lines.push(format!("has only {}", render_fields(&item.fields)));
             }
-            (&item.ident, [lines, derives(&item.attrs)].concat())
+            (&item.ident, [lines, render_derives(&item.attrs)].concat())
         }
         Item::Enum(item) if is_public(&item.vis) => {
             let mut lines: Vec<String> = item
                 .variants
                 .iter()
-                .map(|one| format!("{} {}", one.ident, fields(&one.fields)))
+                .map(|one| format!("{} {}", one.ident, render_fields(&one.fields)))
                 .collect();
             if is_exhaustive(&item.attrs) {
                 lines.push(format!("has only {} variants", lines.len()));
             }
-            (&item.ident, [lines, derives(&item.attrs)].concat())
+            (&item.ident, [lines, render_derives(&item.attrs)].concat())
         }
         Item::Trait(item) => {
             let functions = item.items.iter().filter_map(|one| {
@@ -115,21 +117,21 @@ fn describe(item: &Item) -> Option<(String, Vec<String>)> {
                 .count();
             let head = format!(
                 "extends [{}], requires {required} methods",
-                text(&item.supertraits)
+                render_tokens(&item.supertraits)
             );
             (
                 &item.ident,
                 functions
-                    .map(|one| signature(&one.sig))
+                    .map(|one| render_signature(&one.sig))
                     .chain([head])
                     .collect(),
             )
         }
-        Item::Const(item) if is_public(&item.vis) => (&item.ident, vec![text(&item.ty)]),
+        Item::Const(item) if is_public(&item.vis) => (&item.ident, vec![render_tokens(&item.ty)]),
         Item::Type(item) if is_public(&item.vis) => {
-            (&item.ident, vec![format!("= {}", text(&item.ty))])
+            (&item.ident, vec![format!("= {}", render_tokens(&item.ty))])
         }
-        Item::Impl(item) => return describe_impl(item),
+        Item::Impl(item) => return render_impl(item),
         // In `reasons!`, each line starts with the name of a `Reason` variant.
         Item::Macro(item) if item.mac.path.is_ident("reasons") => {
             let text = item.mac.tokens.to_string();
@@ -147,23 +149,27 @@ fn describe(item: &Item) -> Option<(String, Vec<String>)> {
     Some((name.to_string(), lines))
 }
 
-fn describe_impl(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
+fn render_impl(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
     let syn::Type::Path(path) = &*item.self_ty else {
         return None;
     };
     let head = format!(
         "impl{} {}",
-        text(&item.generics),
-        text(&item.generics.where_clause)
+        render_tokens(&item.generics),
+        render_tokens(&item.generics.where_clause)
     );
     let head = head.trim_end().trim_end_matches(',');
     let lines = match &item.trait_ {
-        Some((name, _)) => vec![format!("{head} {} for {}", text(name), text(path))],
+        Some((name, _)) => vec![format!(
+            "{head} {} for {}",
+            render_tokens(name),
+            render_tokens(path)
+        )],
         None => {
             let public = item.items.iter().filter_map(|one| match one {
-                ImplItem::Fn(one) if is_public(&one.vis) => Some(signature(&one.sig)),
+                ImplItem::Fn(one) if is_public(&one.vis) => Some(render_signature(&one.sig)),
                 ImplItem::Const(one) if is_public(&one.vis) => {
-                    Some(format!("const {}: {}", one.ident, text(&one.ty)))
+                    Some(format!("const {}: {}", one.ident, render_tokens(&one.ty)))
                 }
                 _ => None,
             });
@@ -175,7 +181,7 @@ fn describe_impl(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
 
 /// Renders a signature without its argument names. Callers cannot depend on those names, so they
 /// are not part of the API.
-fn signature(signature: &Signature) -> String {
+fn render_signature(signature: &Signature) -> String {
     let mut signature = signature.clone();
     for input in &mut signature.inputs {
         match input {
@@ -183,25 +189,33 @@ fn signature(signature: &Signature) -> String {
             FnArg::Receiver(receiver) => receiver.mutability = None,
         }
     }
-    text(&signature)
+    render_tokens(&signature)
 }
 
-fn field(field: &syn::Field) -> String {
-    format!("{}: {}", text(&field.ident), text(&field.ty))
-}
-
-fn fields(fields: &Fields) -> String {
+fn render_field(field: &syn::Field) -> String {
     format!(
-        "({})",
-        fields.iter().map(field).collect::<Vec<_>>().join(", ")
+        "{}: {}",
+        render_tokens(&field.ident),
+        render_tokens(&field.ty)
     )
 }
 
-fn derives(attributes: &[Attribute]) -> Vec<String> {
+fn render_fields(fields: &Fields) -> String {
+    format!(
+        "({})",
+        fields
+            .iter()
+            .map(render_field)
+            .collect::<Vec<_>>()
+            .join(", ")
+    )
+}
+
+fn render_derives(attributes: &[Attribute]) -> Vec<String> {
     let lists = attributes
         .iter()
         .filter(|one| one.path().is_ident("derive"));
-    let lists = lists.filter_map(|one| Some(text(&one.meta.require_list().ok()?.tokens)));
+    let lists = lists.filter_map(|one| Some(render_tokens(&one.meta.require_list().ok()?.tokens)));
     lists
         .flat_map(|list| {
             list.split(',')

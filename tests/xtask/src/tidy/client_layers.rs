@@ -81,7 +81,7 @@ fn upward_imports(module: &str, source: &Source, layers: &[&str]) -> Vec<String>
         )];
     };
     let mut broken = Vec::new();
-    for (number, line) in source.code() {
+    for (number, line) in source.code_lines() {
         let named = line.split("crate::").skip(1).map(|rest| {
             rest.split(|c: char| !c.is_alphanumeric() && c != '_')
                 .next()
@@ -150,7 +150,7 @@ fn client_api_exposes_no_wire_types() {
     // `compat` is exempt: it keeps released names that expose wire types.
     let broken: Vec<String> = client_sources(&sources)
         .filter(|(module, _)| *module != "compat")
-        .flat_map(|(_, source)| wire_type_leaks(&source.path, source.product()))
+        .flat_map(|(_, source)| wire_type_leaks(&source.path, source.non_test_text()))
         .collect();
     assert_none(
         &broken,

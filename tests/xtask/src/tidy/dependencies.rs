@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use super::sources::{assert_none, uses};
+use super::sources::{assert_none, find_uses};
 use crate::run::root;
 
 /// The crate names in a workspace member's `[dependencies]`.
@@ -209,7 +209,7 @@ fn simulator_uses_the_same_dependency_versions_as_the_product() {
 /// Each package with its resolved features.
 fn resolved_features(selection: &str) -> BTreeSet<String> {
     let tree = format!("cargo tree --locked {selection} --prefix none --format '{{p}} {{f}}'");
-    let tree = crate::run::output(&tree).expect("cargo tree succeeds");
+    let tree = crate::run::shell_output(&tree).expect("cargo tree succeeds");
     tree.lines()
         .map(|line| line.trim_end_matches(" (*)").trim().to_owned())
         .collect()
@@ -314,7 +314,7 @@ fn only_the_simulator_intercepts_system_calls() {
     );
     assert!(links(&"sim".to_owned()), "the rule sees what it is about");
     assert_none(
-        &uses(
+        &find_uses(
             &["interpose!"],
             &[
                 "sim/src/main.rs",

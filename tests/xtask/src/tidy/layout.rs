@@ -66,7 +66,7 @@ fn comment_lines_are_at_most_100_columns() {
 fn functions_stay_small() {
     let mut long = Vec::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
-        for (name, line, length) in functions(source.product()) {
+        for (name, line, length) in functions(source.non_test_text()) {
             if length > FUNCTION_LINES_MAX {
                 long.push(format!("{}:{line}: {name} has {length} lines", source.path));
             }

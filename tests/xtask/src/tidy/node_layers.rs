@@ -1,14 +1,14 @@
 //! Layering rules for the node. Cargo prevents cycles between crates; these rules cover the rest.
 
 use super::dependencies::dependencies;
-use super::sources::{assert_none, sources, uses};
+use super::sources::{assert_none, find_uses, sources};
 
 /// The places in a folder of the service crate that import from outside `allowed`.
 fn imports_outside(folder: &str, allowed: &[&str]) -> Vec<String> {
     let dir = format!("node/service/src/{folder}/");
     let mut found = Vec::new();
     for source in sources().iter().filter(|it| it.path.starts_with(&dir)) {
-        for (number, line) in source.code() {
+        for (number, line) in source.code_lines() {
             for rest in line.split("crate::").skip(1) {
                 let mut words = rest.split(|c: char| !c.is_alphanumeric() && c != '_');
                 if !allowed.contains(&words.next().unwrap_or_default()) {
@@ -44,7 +44,7 @@ fn protocols_use_only_the_service() {
         "quorate_service::cluster",
         "quorate_storage",
     ];
-    let mut found = uses(&below, &[]);
+    let mut found = find_uses(&below, &[]);
     assert!(!found.is_empty(), "the rule sees the server's imports");
     found.retain(|place| place.starts_with("node/net/") || place.starts_with("node/protocols/"));
     assert_none(
@@ -62,7 +62,7 @@ fn protocols_use_only_the_service() {
 
 #[test]
 fn protocols_neither_merge_partitions_nor_create_budgets() {
-    let mut found = uses(
+    let mut found = find_uses(
         &[
             "merge::changed",
             "merge::latest",

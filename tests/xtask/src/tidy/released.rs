@@ -11,10 +11,14 @@ use crate::run::root;
 
 #[test]
 fn client_api_keeps_every_public_item_from_earlier_releases() {
-    check::assert_kept("client-api", client_api::lines(&root().join("client/src")));
+    check::assert_kept(
+        "client-api",
+        client_api::list_public_api(&root().join("client/src")),
+    );
 }
 
-/// A black-box test checks `docs/metrics.md` against the metrics that a node serves.
+/// Reading `docs/metrics.md` is enough, because a black-box test checks that page against the
+/// metrics that a node serves.
 #[test]
 fn every_metric_and_label_from_earlier_releases_is_still_documented() {
     let page = fs::read_to_string(root().join("docs/metrics.md")).expect("the page");

@@ -24,7 +24,7 @@ fn every_rpc_has_a_client_method() {
     let client: String = sources()
         .iter()
         .filter(|source| source.path.starts_with("client/src/"))
-        .map(|source| source.product().to_owned())
+        .map(|source| source.non_test_text().to_owned())
         .collect();
     let missing: Vec<String> = public_rpcs()
         .into_iter()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use super::dependencies::{dependencies, members};
-use super::sources::{Source, assert_none, has_word, sources, uses};
+use super::sources::{Source, assert_none, find_uses, has_word, sources};
 use crate::run::root;
 
 #[test]
@@ -48,7 +48,7 @@ fn state_machine_uses_only_deterministic_apis() {
                 "std::env",
             ];
             let lines = source
-                .code()
+                .code_lines()
                 .filter(move |(_, line)| banned.iter().any(|word| has_word(line, word)));
             lines
                 .map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim()))
@@ -64,7 +64,7 @@ fn state_machine_uses_only_deterministic_apis() {
 #[test]
 fn nondeterministic_apis_are_confined_to_allowed_files() {
     assert_none(
-        &uses(
+        &find_uses(
             &["SystemTime::now", "Utc::now"],
             &[
                 "node/service/src/clock.rs",
@@ -75,7 +75,7 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         "take the injected Clock; only node/service/src/clock.rs reads the system's, and the command line, which no simulation runs",
     );
     assert_none(
-        &uses(
+        &find_uses(
             &["rand::", "getrandom::"],
             &["node/service/src/random.rs", "client/src/random.rs"],
         ),
@@ -91,7 +91,7 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         "client/load/src/alarm.rs",
     ];
     assert_none(
-        &uses(
+        &find_uses(
             &[
                 "thread::spawn",
                 "thread::scope",
@@ -113,22 +113,22 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     // Dropping a delivery only checks whether the thread is panicking.
     let unwinding = ["client/src/consumer/held.rs"];
     assert_none(
-        &uses(
+        &find_uses(
             &["std::thread"],
             &[&starting[..], &waiting, &unwinding].concat(),
         ),
         "whatever runs in a simulation knows nothing of threads: take the injected DiskRunner",
     );
     assert_none(
-        &uses(&["statvfs"], &["node/storage/src/disk.rs"]),
+        &find_uses(&["statvfs"], &["node/storage/src/disk.rs"]),
         "ask the injected DiskRunner what the disk has left",
     );
     assert_none(
-        &uses(&["std::time::Instant"], &[]),
+        &find_uses(&["std::time::Instant"], &[]),
         "use tokio::time::Instant, which a simulation can move",
     );
     assert_none(
-        &uses(
+        &find_uses(
             &["TcpListener::bind", "TcpStream::connect"],
             // The simulator uses turmoil's simulated network types, which have the same names. The
             // chaos gateway binds its own port, so that the port stays bound while the gateway's
@@ -174,7 +174,9 @@ fn watch_channel_borrow_guards_are_not_held_across_other_calls() {
         .iter()
         .filter(|s| !s.is_test() && !s.path.starts_with("sim/"))
     {
-        let lines = source.code().filter(|(_, line)| keeps_borrow_guard(line));
+        let lines = source
+            .code_lines()
+            .filter(|(_, line)| keeps_borrow_guard(line));
         broken.extend(
             lines.map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim())),
         );
@@ -192,7 +194,7 @@ fn buggify_sites() -> Vec<(String, String)> {
         .iter()
         .filter(|s| !s.is_test() && !s.path.starts_with("proto/points/"))
     {
-        for part in source.product().split("buggify(\"").skip(1) {
+        for part in source.non_test_text().split("buggify(\"").skip(1) {
             found.push((
                 source.path.clone(),
                 part.split('"').next().unwrap_or_default().to_owned(),
@@ -265,7 +267,7 @@ fn every_injectable_bug_has_a_call_site_and_can_be_enabled_only_by_the_simulator
             let point = format!("planted(Bug::{name})");
             !product
                 .iter()
-                .any(|source| source.product().contains(&point))
+                .any(|source| source.non_test_text().contains(&point))
         })
         .collect();
     assert_none(&unused, "plant the bug somewhere, or take it off the list");
@@ -311,11 +313,11 @@ fn every_select_macro_uses_biased_polling_for_determinism() {
 #[test]
 fn wire_types_are_confined_to_conversion_modules() {
     assert_none(
-        &uses(
+        &find_uses(
             &["quorate_proto"],
             &[
                 "proto/",
-                // `client_layers.rs` checks that the client's public API exposes none of them.
+                // `client_layers.rs` checks that the client's public API exposes no wire types.
                 "client/src/",
                 "node/raft/",
                 "node/protocols/grpc/src/",
@@ -327,7 +329,7 @@ fn wire_types_are_confined_to_conversion_modules() {
          (node/protocols/grpc/src/convert.rs, client/src/answers/)",
     );
     assert_none(
-        &uses(
+        &find_uses(
             &["v1::Message {", "message::Message {"],
             &[
                 "node/protocols/grpc/src/convert.rs",
@@ -339,14 +341,14 @@ fn wire_types_are_confined_to_conversion_modules() {
         "messages are converted in node/protocols/grpc/src/convert.rs, node/protocols/http/src/json/ and client/src/message.rs only",
     );
     assert_none(
-        &uses(
+        &find_uses(
             &["ErrorDetails::"],
             &["node/protocols/grpc/src/status.rs", "client/src/status.rs"],
         ),
         "errors become gRPC statuses in the status.rs of the edge and of the client only",
     );
     assert_none(
-        &uses(
+        &find_uses(
             &["unsafe"],
             &[
                 "node/storage/src/map.rs",
@@ -425,7 +427,7 @@ fn the_architecture_page_names_files_that_exist() {
 fn tidy_rules_detect_violations() {
     assert!(has_word("let x = rand::random();", "rand::") && !has_word("operand::x", "rand::"));
     assert!(
-        !uses(&["SystemTime::now"], &[]).is_empty(),
+        !find_uses(&["SystemTime::now"], &[]).is_empty(),
         "the one place is seen when it is not allowed"
     );
 }

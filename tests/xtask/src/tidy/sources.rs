@@ -13,7 +13,7 @@ pub struct Source {
 
 impl Source {
     /// The text without test-only code. By convention, the `tests` module is last in its file.
-    pub fn product(&self) -> &str {
+    pub fn non_test_text(&self) -> &str {
         match self.text.find("#[cfg(test)]\nmod tests {") {
             Some(end) => &self.text[..end],
             None => &self.text,
@@ -27,9 +27,9 @@ impl Source {
     }
 
     /// Numbered lines of non-test code. Comments are excluded, so they do not count as uses.
-    pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
+    pub fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
         let lines = self
-            .product()
+            .non_test_text()
             .lines()
             .enumerate()
             .map(|(index, line)| (index + 1, line));
@@ -79,15 +79,16 @@ pub fn assert_none(broken: &[String], what_to_do: &str) {
     assert!(broken.is_empty(), "{what_to_do}\n  {}", broken.join("\n  "));
 }
 
-/// Places outside `allowed` where a line of code has one of these words.
-pub fn uses(words: &[&str], allowed: &[&str]) -> Vec<String> {
+/// Finds the lines of non-test code that contain one of `words`. Skips files under the paths in
+/// `allowed`.
+pub fn find_uses(words: &[&str], allowed: &[&str]) -> Vec<String> {
     let mut places = Vec::new();
     for source in sources().iter().filter(|s| !s.is_test()) {
         if allowed.iter().any(|path| source.path.starts_with(path)) {
             continue;
         }
         for (number, line) in source
-            .code()
+            .code_lines()
             .filter(|(_, line)| words.iter().any(|word| has_word(line, word)))
         {
             places.push(format!("{}:{number}: {}", source.path, line.trim()));
