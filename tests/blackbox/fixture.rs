@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::harness::s;
 
 /// Deletes all queues, schedules and keys.
-pub async fn clear(client: &Client) {
+pub async fn delete_all_data(client: &Client) {
     for queue in client.queues().list().await.expect("the queues") {
         client
             .queues()
@@ -43,7 +43,8 @@ pub async fn clear(client: &Client) {
     }
 }
 
-/// Resets the namespaces that `examples` use, leaving out any that they create themselves.
+/// Resets the namespaces that the help `examples` use. Does not create a namespace that the
+/// examples create themselves.
 pub async fn reset_namespaces(client: &Client, examples: &str) {
     for name in ["shop", "trial"] {
         if client.namespaces().show(name).await.is_ok() {
@@ -70,7 +71,7 @@ pub async fn reset_namespaces(client: &Client, examples: &str) {
 /// `dead` are plain, empty queues. There are also the keys `order/1` and `order/2`, and the
 /// schedule `nightly`, which publishes to `orders` on 1 January.
 pub async fn reset(client: &Client) {
-    clear(client).await;
+    delete_all_data(client).await;
     let default_subscription = SubscriptionSettings {
         order: DeliveryOrder::Key,
         max_attempts: Some(1),

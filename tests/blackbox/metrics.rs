@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::harness::root;
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 /// The values on a metrics page, by series.
 fn parse_series(page: &str) -> BTreeMap<String, f64> {
@@ -150,7 +150,7 @@ fn leader_metrics_show_an_unresponsive_member() {
     };
     assert_eq!(answers(&cluster), 1.0);
     cluster.kill(dead);
-    until("the leader to miss it", s(10), || {
+    poll_until("the leader to miss it", s(10), || {
         (answers(&cluster) == 0.0).then_some(())
     });
 }
@@ -168,7 +168,7 @@ fn elections_and_changes_of_the_leader_are_counted() {
     cluster
         .quorate(&["cluster", "transfer-leader", &cluster.nodes()[next].name])
         .ok();
-    until("all to have seen it", s(10), || {
+    poll_until("all to have seen it", s(10), || {
         let now = [0, 1, 2].map(counted);
         let grew = |index: usize, of: usize| now[index][of] > before[index][of];
         (grew(next, 0) && (0..3).all(|index| grew(index, 1))).then_some(())
@@ -249,7 +249,7 @@ fn queue_metrics_respect_permissions() {
     assert_eq!((with(&over).0, with(&revoked).0), (200, 200));
     as_admin(&["token", "revoke", "prometheus", "revoked"]);
     assert_eq!(with(&revoked).0, 401);
-    until("the end of a token", s(10), || {
+    poll_until("the end of a token", s(10), || {
         (with(&over).0 == 401).then_some(())
     });
     let page = with(watcher.as_str().expect("a token")).1;

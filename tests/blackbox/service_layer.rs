@@ -58,7 +58,7 @@ impl Listener for NullTransport {
 #[derive(Debug, PartialEq)]
 struct Malformed;
 
-fn message(body: &'static str) -> Bytes {
+fn encode_message(body: &'static str) -> Bytes {
     Message {
         body: Bytes::from_static(body.as_bytes()),
         ..Message::default()
@@ -98,7 +98,7 @@ async fn publish(service: &Service, context: &Context) {
         ..OpenProducer::default()
     };
     let batch = |queue: &str, first_seq, bodies: &[&'static str]| {
-        let messages = bodies.iter().map(|body| message(body)).collect();
+        let messages = bodies.iter().map(|body| encode_message(body)).collect();
         Ok(Batch {
             queue: queue.into(),
             first_seq,
@@ -205,7 +205,7 @@ async fn consume(service: &Service, context: &Context) {
         epoch: opened.epoch,
         seq: 1,
         settle: vec![("jobs".into(), String::new(), range(1))],
-        publish: vec![("jobs".into(), vec![message("next")])],
+        publish: vec![("jobs".into(), vec![encode_message("next")])],
         put: vec![Put {
             key: "order/7".into(),
             value: "charged".into(),
@@ -384,7 +384,7 @@ fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
         };
         while service.create_queue(&context, queue()).await.is_err() {}
         let both = Transaction {
-            publish: vec![("jobs".into(), vec![message("old")])],
+            publish: vec![("jobs".into(), vec![encode_message("old")])],
             put: vec![Put {
                 key: "lock".into(),
                 value: "mine".into(),

@@ -70,7 +70,7 @@ fn pinned_subcommands() -> Vec<Pinned> {
             .iter_mut()
             .find(|(known, ..)| known == verb)
             .expect("a pinned verb");
-        *shape = text(&[shape, keys]);
+        *shape = join_keys(&[shape, keys]);
     }
     all
 }
@@ -83,7 +83,7 @@ fn json_output_keeps_every_key_from_earlier_releases() {
     released::assert_kept("json", lines);
 }
 
-fn text(parts: &[&str]) -> String {
+fn join_keys(parts: &[&str]) -> String {
     parts.join(" ")
 }
 
@@ -91,7 +91,7 @@ fn queue_shapes() -> Vec<Pinned> {
     vec![
         (
             "queue create",
-            text(&[SETTINGS, QUEUE, "created:bool"]),
+            join_keys(&[SETTINGS, QUEUE, "created:bool"]),
             &[
                 "queue create plain",
                 "queue create newest --retain latest-per-key --label a=b",
@@ -100,12 +100,12 @@ fn queue_shapes() -> Vec<Pinned> {
         ),
         (
             "queue list",
-            text(&[SETTINGS, QUEUE, "stat?:@stat"]),
+            join_keys(&[SETTINGS, QUEUE, "stat?:@stat"]),
             &["queue list"],
         ),
         (
             "queue show",
-            text(&[
+            join_keys(&[
                 SETTINGS,
                 QUEUE,
                 LIMITS,
@@ -142,7 +142,7 @@ fn subscription_shapes() -> Vec<Pinned> {
     vec![
         (
             "sub create",
-            text(&[SETTINGS, "queue:text name:text created:bool"]),
+            join_keys(&[SETTINGS, "queue:text name:text created:bool"]),
             &[
                 "sub create orders plain",
                 "sub create orders full --order key --max-attempts 3 --max-lag 9 --filter a.> --filter-header a=b --forward exhausted,parked,expired,dropped=plain",
@@ -150,12 +150,12 @@ fn subscription_shapes() -> Vec<Pinned> {
         ),
         (
             "sub list",
-            text(&[SETTINGS, "name:text paused:bool revision:number stat:@stat"]),
+            join_keys(&[SETTINGS, "name:text paused:bool revision:number stat:@stat"]),
             &["sub list orders"],
         ),
         (
             "sub show",
-            text(&[
+            join_keys(&[
                 SETTINGS,
                 LIMITS,
                 "name:text paused:bool revision:number stat:@stat consumers:number acknowledged:number failed:number expired:number discarded:number dropped:number forwarded:number not_forwarded:number",
@@ -205,7 +205,7 @@ fn message_shapes() -> Vec<Pinned> {
         ("route", "queue:text position:number duplicate:bool".into(), &["route orders.eu.created hello"]),
         (
             "receive",
-            text(&[MESSAGE, "attempt:number token:number"]),
+            join_keys(&[MESSAGE, "attempt:number token:number"]),
             &[
                 "receive orders --sub audit --wait 300ms",
                 "receive bytes --sub other --count 1",
@@ -214,7 +214,7 @@ fn message_shapes() -> Vec<Pinned> {
         ),
         (
             "peek",
-            text(&[
+            join_keys(&[
                 MESSAGE,
                 "state:text with_key?:bool attempt:number token?:number consumer?:text due_at?:time at?:time ttl?:text failures?:list-@failure",
             ]),
@@ -235,7 +235,7 @@ fn message_shapes() -> Vec<Pinned> {
             "copied:number duplicates:number position:number".into(),
             &["copy bytes copies", "copy bytes copies"],
         ),
-        ("read", text(&[MESSAGE, "missing?:list-@range at?:time ttl?:text"]), &["read later", "read orders", "read bytes", "read gap", "read ranked"]),
+        ("read", join_keys(&[MESSAGE, "missing?:list-@range at?:time ttl?:text"]), &["read later", "read orders", "read bytes", "read gap", "read ranked"]),
         (
             "explain",
             "kind:text since?:time position?:number key?:text key_base64?:text consumer?:text until?:time count?:number header?:text limit?:number"
@@ -261,7 +261,7 @@ fn parked_and_delayed_shapes() -> Vec<Pinned> {
     vec![
         (
             "parked list",
-            text(&[MESSAGE, "state:text with_key?:bool attempt:number failures?:list-@failure"]),
+            join_keys(&[MESSAGE, "state:text with_key?:bool attempt:number failures?:list-@failure"]),
             &["parked list orders", "parked list bytes", "parked list ranked", "parked list stuck"],
         ),
         (
@@ -317,7 +317,7 @@ fn other_shapes() -> Vec<Pinned> {
         ("kv list", ENTRY.into(), &["kv list"]),
         ("kv wait", ENTRY.into(), &["kv wait order/1", "kv wait order/3", "kv wait bytes", "kv wait gone --since 1 --for 1s"]),
         ("kv delete", "key:text version:number".into(), &["kv delete order/2"]),
-        ("stat", text(&[STAT, "stored_bytes:number"]), &["stat orders"]),
+        ("stat", join_keys(&[STAT, "stored_bytes:number"]), &["stat orders"]),
         (
             "cluster status",
             "name:text id:number shard:number role:text term:number|null last:number|null committed:number|null applied:number|null \
@@ -352,15 +352,15 @@ fn other_shapes() -> Vec<Pinned> {
         ("cluster voters", "voters:number|null members:list-text".into(), &["cluster voters"]),
         ("cluster rebalance", "paused:bool moving:list-@move planned:list-@move load?:@load new_shards?:list-number".into(), &["cluster rebalance --dry-run", "cluster rebalance --split"]),
         ("cluster remove", "removed:text".into(), &["cluster remove n2"]),
-        ("bench publish", text(&[BENCH, "confirm_us:@percentiles"]), &["bench publish --seconds 1 --warmup 0 --producers 2"]),
+        ("bench publish", join_keys(&[BENCH, "confirm_us:@percentiles"]), &["bench publish --seconds 1 --warmup 0 --producers 2"]),
         (
             "bench pipeline",
-            text(&[BENCH, "confirm_us:@percentiles end_to_end_us:@percentiles"]),
+            join_keys(&[BENCH, "confirm_us:@percentiles end_to_end_us:@percentiles"]),
             &["bench pipeline --seconds 1 --warmup 0 --producers 2 --consumers 2"],
         ),
         (
             "bench transact",
-            text(&[BENCH, "confirm_us:@percentiles end_to_end_us:@percentiles commit_us:@percentiles"]),
+            join_keys(&[BENCH, "confirm_us:@percentiles end_to_end_us:@percentiles commit_us:@percentiles"]),
             &["bench transact --seconds 1 --warmup 0 --producers 2 --consumers 2"],
         ),
         ("bench receive", BENCH.into(), &["bench receive --messages 500 --producers 2 --consumers 2"]),
@@ -489,7 +489,7 @@ fn user_shapes() -> Vec<Pinned> {
                 .into(),
             &["trace traced 1"],
         ),
-        ("whoami", text(&[USER, "token:text|null"]), &["whoami"]),
+        ("whoami", join_keys(&[USER, "token:text|null"]), &["whoami"]),
         ("can", "can:bool".into(), &["can shop consume abc"]),
         (
             "user password",

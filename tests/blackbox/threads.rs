@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 
-use crate::harness::{Cluster, Node, s, until};
+use crate::harness::{Cluster, Node, poll_until, s};
 
 fn worker_thread_count(node: &Node) -> usize {
     let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("its threads");
@@ -39,7 +39,7 @@ fn single_threaded_nodes_serve_requests_and_fail_over() {
     );
     cluster.set_flags(&["--threads", "5"]);
     cluster.restart(leader);
-    cluster.converge();
+    cluster.await_convergence();
     assert_eq!(worker_thread_count(&cluster.nodes()[leader]), 5);
 }
 
@@ -54,7 +54,7 @@ fn single_threaded_node_hung_in_a_read_exits_on_sigterm() {
     mkfifoat(CWD, &file, Mode::RWXU).expect("a pipe");
     node.start();
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let _silent = until("the node's read", s(30), || {
+    let _silent = poll_until("the node's read", s(30), || {
         open(&file, flags, Mode::empty()).ok()
     });
     assert_eq!(node.stop(), 6);

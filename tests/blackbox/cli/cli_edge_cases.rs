@@ -8,7 +8,7 @@ use quorate_testing::TestCluster;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::harness::{Cluster, Command, QUORATE, Terminal, runtime, s, until};
+use crate::harness::{Cluster, Command, QUORATE, Terminal, poll_until, runtime, s};
 
 /// A killed consumer's session lingers for a while, but must get no deliveries. Nothing would
 /// process such messages, so with short leases they would fail repeatedly.
@@ -20,7 +20,7 @@ fn killed_consumer_is_assigned_no_more_messages() {
             .quorate(&["queue", "create", order, "--order", order, "--lease", "1s"])
             .ok();
         let consumer = cluster.command(&["receive", order, "--follow"]).start();
-        until("a consumer", s(10), || {
+        poll_until("a consumer", s(10), || {
             (cluster.stat(order, "consumers") == 1).then_some(())
         });
         consumer.kill();
@@ -36,7 +36,7 @@ fn killed_consumer_is_assigned_no_more_messages() {
         };
         // Wait until new messages stay unleased. This should be quick: killing the consumer closes
         // its connection, so the node notices at once.
-        until("the end of its credit", s(8), || {
+        poll_until("the end of its credit", s(8), || {
             publish();
             let leased = cluster.stat(order, "leased");
             let newest_is_free = cluster
@@ -156,12 +156,12 @@ async fn receive_command_with_no_ack_holds_its_leases_until_exit() {
     .ok();
     command(&["publish", "q", "m"]).run().ok();
     let looking = command(&["receive", "q", "--no-ack", "--follow", "--body"]).start();
-    until("the message", s(30), || {
+    poll_until("the message", s(30), || {
         (looking.output() == "m\n").then_some(())
     });
     let peek = || command(&["peek", "q", "-o", "json"]).run().ok().json();
     let first = peek();
-    let extended = until("a new deadline", s(30), || {
+    let extended = poll_until("a new deadline", s(30), || {
         Some(peek()).filter(|now| *now != first)
     });
     assert_eq!(extended["state"], "leased");
@@ -244,7 +244,7 @@ fn repeated_headers_are_all_shown() {
 #[test]
 fn command_warns_early_when_no_node_responds() {
     let alone = Command::new("http://127.0.0.1:1", &["queue", "list", "--timeout", "10s"]).start();
-    until("a word about it", s(5), || {
+    poll_until("a word about it", s(5), || {
         alone
             .error_output()
             .contains("cannot connect to 127.0.0.1:1")
@@ -349,7 +349,7 @@ fn messages_of_a_frozen_consumer_are_reassigned() {
         .quorate(&["queue", "create", "q", "--max-attempts", "1"])
         .ok();
     let frozen = cluster.command(&["receive", "q", "--follow"]).start();
-    until("a consumer", s(10), || {
+    poll_until("a consumer", s(10), || {
         (cluster.stat("q", "consumers") == 1).then_some(())
     });
     frozen.signal(Signal::STOP);
@@ -374,11 +374,11 @@ fn bootstrapping_node_logs_each_missing_peer_once() {
     let log_count =
         |cluster: &Cluster, what: &str| cluster.nodes()[0].log_tail().matches(what).count();
     cluster.node(0).start();
-    until("the wait for n2", s(20), || {
+    poll_until("the wait for n2", s(20), || {
         (log_count(&cluster, "waiting for n2 at ") > 0).then_some(())
     });
     cluster.node(1).start();
-    until("the answer of n2", s(20), || {
+    poll_until("the answer of n2", s(20), || {
         (log_count(&cluster, " is reachable") > 0).then_some(())
     });
     assert_eq!(
@@ -403,18 +403,20 @@ fn deleting_messages_prompts_only_on_a_terminal() {
         terminal.wait_for("q with 1 message? [y/N]", s(30));
         terminal.type_line(answer);
         assert_eq!(
-            (terminal.end(s(30)).0, cluster.stat("q", "length")),
+            (terminal.wait_exit(s(30)).0, cluster.stat("q", "length")),
             (code, length)
         );
     }
     assert_eq!(
-        on_terminal(&["queue", "purge", "q"]).end(s(30)).0,
+        on_terminal(&["queue", "purge", "q"]).wait_exit(s(30)).0,
         0,
         "nothing is lost"
     );
     cluster.quorate(&["publish", "q", "m"]).ok();
     assert_eq!(
-        on_terminal(&["queue", "purge", "q", "--yes"]).end(s(30)).0,
+        on_terminal(&["queue", "purge", "q", "--yes"])
+            .wait_exit(s(30))
+            .0,
         0
     );
     cluster.quorate(&["publish", "q", "m"]).ok();

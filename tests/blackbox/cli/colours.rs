@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Terminal, s};
 
 /// Returns what a command writes to a terminal, given these environment variables.
 fn terminal_output(endpoints: &str, args: &[&str], env: &[(&str, &str)]) -> String {
-    Terminal::start(endpoints, args, 40, env).end(s(20)).1
+    Terminal::start(endpoints, args, 40, env).wait_exit(s(20)).1
 }
 
 #[test]
@@ -56,12 +56,12 @@ fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
         let args = ["cluster", "status", "--watch", "100ms"];
         let mut terminal = Terminal::start(&cluster.endpoints(), &args, 40, &[env]);
         let three = |output: &str| output.matches("every 100ms").count() >= 3;
-        let output = crate::harness::until("three frames", s(10), || {
+        let output = crate::harness::poll_until("three frames", s(10), || {
             Some(terminal.output()).filter(|output| three(output))
         });
         assert!(!output.contains('\x1b'), "{env:?}: {output:?}");
         terminal.interrupt();
-        assert_eq!(terminal.end(s(10)).0, 0);
+        assert_eq!(terminal.wait_exit(s(10)).0, 0);
     }
     let json = ["cluster", "status", "-o", "json", "--watch", "100ms"];
     let mut terminal = Terminal::start(&cluster.endpoints(), &json, 40, &[]);
@@ -71,5 +71,5 @@ fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
         "JSON is for programs, wherever it goes"
     );
     terminal.interrupt();
-    assert_eq!(terminal.end(s(10)).0, 0);
+    assert_eq!(terminal.wait_exit(s(10)).0, 0);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 /// Asserts the exact keys of a JSON object, which are part of the CLI's interface.
 #[track_caller]
@@ -419,7 +419,8 @@ fn receive_command_prints_and_acks_the_requested_number_of_messages() {
     );
 }
 
-/// Like `tail -f`, it runs until it is interrupted. Every printed message is acknowledged.
+/// Like `tail -f`, `receive --follow` runs until it is interrupted. Every printed message is
+/// acknowledged.
 #[test]
 fn receive_with_the_follow_flag_runs_until_sigint_and_acks_what_it_printed() {
     let cluster = Cluster::start(1, &[]);
@@ -428,11 +429,11 @@ fn receive_with_the_follow_flag_runs_until_sigint_and_acks_what_it_printed() {
         .command(&["receive", "q", "--follow", "--body"])
         .start();
     cluster.quorate(&["publish", "q", "first"]).ok();
-    crate::harness::until("the first line", s(10), || {
+    crate::harness::poll_until("the first line", s(10), || {
         (follower.output() == "first\n").then_some(())
     });
     cluster.quorate(&["publish", "q", "second"]).ok();
-    crate::harness::until("the second line", s(10), || {
+    crate::harness::poll_until("the second line", s(10), || {
         (follower.output() == "first\nsecond\n").then_some(())
     });
     follower.signal(rustix::process::Signal::INT);
@@ -730,7 +731,7 @@ fn oldest_message_age_increases_on_an_idle_queue() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     assert_eq!(cluster.stat("q", "oldest_age_ms"), 0, "there is none");
     cluster.quorate(&["publish", "q", "a"]).ok();
-    until("a second to pass", s(4), || {
+    poll_until("a second to pass", s(4), || {
         (cluster.stat("q", "oldest_age_ms") >= 1000).then_some(())
     });
     assert!(cluster.json(&["queue", "show", "q"])["stat"]["oldest_age_ms"].as_u64() >= Some(1000));

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::harness::curl::Curl;
 use crate::harness::network::{Network, address};
-use crate::harness::{Command, Dev, Running, ports, s, until};
+use crate::harness::{Command, Dev, Running, poll_until, ports, s};
 
 fn curl(url: &str) -> String {
     Command::of("curl", "", &["-sSf", "--noproxy", "*", url])
@@ -174,7 +174,7 @@ fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
         ],
     )
     .start();
-    until("the warning", s(30), || {
+    poll_until("the warning", s(30), || {
         alone.error_output().contains("holds 3 nodes").then_some(())
     });
 }
@@ -220,7 +220,7 @@ fn dev_and_serve_report_a_data_directory_of_the_other_command() {
         &format!("n1={peer}"),
     ];
     let serve = Command::new("", &[&own[..], &addresses].concat()).start();
-    until("the warning", s(30), || {
+    poll_until("the warning", s(30), || {
         serve
             .error_output()
             .contains("run `quorate dev` instead")
@@ -292,7 +292,7 @@ fn concurrent_dev_clusters_choose_distinct_ports() {
             .start()
     };
     let ready = |running: &Running| {
-        let output = until("the ready line of dev", s(60), || {
+        let output = poll_until("the ready line of dev", s(60), || {
             let output = running.output();
             output
                 .contains("health and metrics at 127.0.0.1:")

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 /// The messages that `receive` prints for a subscription, without position, publish time, attempt
 /// and token.
@@ -303,7 +303,7 @@ fn request_command_receives_its_reply() {
     cluster
         .quorate(&["request", "nowhere", "x"])
         .fails(1, &["UNKNOWN_QUEUE"]);
-    until("the question has expired", s(10), || {
+    poll_until("the question has expired", s(10), || {
         (cluster.stat("q", "length") == 0).then_some(())
     });
     // `--reply` also acknowledges a message that expects no reply.
@@ -479,7 +479,7 @@ fn interrupted_copy_resumes() {
         .run()
         .ok();
     let grows = |before: u64| {
-        until("some copies", s(30), || {
+        poll_until("some copies", s(30), || {
             (cluster.stat("to", "length") > before).then_some(())
         });
     };
@@ -522,7 +522,7 @@ fn interrupted_copy_resumes() {
     assert!(bodies == lines, "each once, in order");
 }
 
-/// Of two concurrent `copy` commands, the one that reaches a message second fails and stores
+/// If two `copy` commands run concurrently, the second one to reach a message fails and stores
 /// nothing.
 #[test]
 fn running_a_copy_twice_creates_no_duplicates() {
@@ -541,7 +541,7 @@ fn running_a_copy_twice_creates_no_duplicates() {
     let slow = cluster
         .command(&["copy", "from", "to", "--rate", "100"])
         .start();
-    until("some copies", s(30), || {
+    poll_until("some copies", s(30), || {
         (cluster.stat("to", "length") > 0).then_some(())
     });
     let quick = cluster.quorate(&["copy", "from", "to"]);

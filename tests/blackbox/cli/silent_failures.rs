@@ -193,7 +193,7 @@ fn bad_input_files_are_diagnosed_and_print_config_masks_passwords() {
             .contains("nobody can log in")
             .then_some(())
     };
-    crate::harness::until(
+    crate::harness::poll_until(
         "the missing file is logged",
         crate::harness::s(30),
         is_logged,

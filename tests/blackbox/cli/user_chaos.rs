@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, test_kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::{Command, QUORATE, s, until};
+use crate::harness::{Command, QUORATE, poll_until, s};
 
 const SETUP: &str = "$Q queue create orders --max-length 100";
 /// A worker that records each order before acknowledging it. The `timeout` command puts the worker
@@ -186,13 +186,13 @@ fn interrupted_or_killed_chaos_run_leaves_no_process_or_directory_behind() {
         let worker = "(setsid sleep 600 & echo $! $$ > tmp); mv tmp pids; exec sleep 600";
         let command = chaos_command(&dir, &["--worker", worker, "--", "sleep", "600"]);
         let running = command.env("TMPDIR", dir.path()).start();
-        let pids = until("the worker starts", s(60), || {
+        let pids = poll_until("the worker starts", s(60), || {
             fs::read_to_string(dir.path().join("pids")).ok()
         });
         running.signal(signal);
         running.wait();
         let files = || fs::read_dir(dir.path()).expect("a directory").count();
-        until("the run's directory is deleted", s(30), || {
+        poll_until("the run's directory is deleted", s(30), || {
             (files() == 1).then_some(())
         });
         for pid in pids.split_whitespace() {
@@ -204,7 +204,7 @@ fn interrupted_or_killed_chaos_run_leaves_no_process_or_directory_behind() {
                 .ok()
                 .and_then(Pid::from_raw)
                 .expect("a process id");
-            until("the process ends", s(30), || {
+            poll_until("the process ends", s(30), || {
                 (test_kill_process(id).is_err() || is_zombie()).then_some(())
             });
         }

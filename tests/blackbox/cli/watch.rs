@@ -7,11 +7,11 @@ use std::time::UNIX_EPOCH;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, QUORATE, Running, Terminal, pages_with, s, until};
+use crate::harness::{Cluster, QUORATE, Running, Terminal, pages_with, poll_until, s};
 
 /// Waits until a command has written `count` lines that contain `part`.
 fn wait_lines(running: &Running, part: &str, count: usize) -> String {
-    until(&format!("{count} lines with {part:?}"), s(20), || {
+    poll_until(&format!("{count} lines with {part:?}"), s(20), || {
         let output = running.output();
         (output.lines().filter(|line| line.contains(part)).count() >= count).then_some(output)
     })
@@ -157,7 +157,7 @@ fn watch_survives_failover() {
     cluster.quorate(&["publish", "q", "m"]).ok();
     wait_lines(&programs, "\"length\":1", 1);
     let output = people.output();
-    until("figures again", s(20), || {
+    poll_until("figures again", s(20), || {
         people.output()[output.len()..]
             .contains("LENGTH")
             .then_some(())
@@ -258,7 +258,7 @@ fn watch_exits_when_its_output_pipe_closes() {
         drop(stdout);
         // With no queues there is nothing to write, but the command must still notice the closed
         // pipe.
-        let status = until("the end of the watch", s(10), || {
+        let status = poll_until("the end of the watch", s(10), || {
             child.try_wait().expect("a child can be waited for")
         });
         assert_eq!(status.code(), Some(0), "{verb:?}");
@@ -276,7 +276,7 @@ fn watch_redraws_and_clips_to_the_terminal_height() {
     let args = ["queue", "list", "--watch", "100ms"];
     let mut terminal = Terminal::start(&cluster.endpoints(), &args, 10, &[]);
     let output = terminal.wait_for("more lines", s(10));
-    let frames = until("three frames", s(10), || {
+    let frames = poll_until("three frames", s(10), || {
         let output = terminal.output();
         (output.matches("\x1b[H").count() >= 4).then_some(output)
     });
@@ -300,6 +300,6 @@ fn watch_redraws_and_clips_to_the_terminal_height() {
         "{frame:?}"
     );
     terminal.interrupt();
-    let (code, _) = terminal.end(s(10));
+    let (code, _) = terminal.wait_exit(s(10));
     assert_eq!(code, 0);
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use quorate_client::{Client, DeliveryOrder, Job, SubscriptionSettings};
 use tokio::sync::oneshot;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// The (value, attempt) pairs passed to each handler call.
 type Calls = Arc<Mutex<Vec<Vec<(u64, u32)>>>>;
@@ -68,7 +68,7 @@ fn failed_batch_is_retried_one_message_at_a_time() {
                 (cluster.stat("numbers", "length") == cluster.stat("numbers", "parked"))
                     .then_some(())
             };
-            until("all but one to be done", s(20), is_left);
+            poll_until("all but one to be done", s(20), is_left);
             drop(stop);
             work.await.expect("no panic").expect("an orderly end");
 
@@ -129,7 +129,7 @@ fn a_batch_is_committed_in_one_transaction() {
                 .publish(&sums, Bytes::from(sum.to_string()));
             async move { done }
         }));
-        until("all to be done", s(20), || {
+        poll_until("all to be done", s(20), || {
             (cluster.stat("numbers", "length") == 0).then_some(())
         });
         work.abort();

@@ -8,7 +8,7 @@ use quorate_client::{
 use serde_json::json;
 
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 const SPECIAL_NAME: &str = r#"it's a/b,c:"é"\ $x"#;
 
@@ -50,7 +50,7 @@ fn queue_name_with_special_characters_is_escaped_wherever_it_is_embedded() {
         advice.contains(r#"list 'it'\''s a/b,c:"é"\ $x'`"#),
         "{advice}"
     );
-    until("an escaped label", s(30), || {
+    poll_until("an escaped label", s(30), || {
         let metrics = api.call("GET /metrics", "").body;
         metrics
             .contains(r#"queue="it's a/b,c:\"é\"\\ $x""#)
@@ -110,7 +110,7 @@ fn dead_letter_is_kept_across_a_crash_until_its_exchange_is_created() {
             "{line}: {warning}"
         );
     }
-    until("the metric", s(30), || {
+    poll_until("the metric", s(30), || {
         let metrics = cluster.nodes()[0].get("/metrics").1;
         metrics
             .lines()

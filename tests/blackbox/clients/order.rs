@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::clients::sessions::{body, peek_all, publish_until_killed};
-use crate::harness::{Cluster, Running, orders, s, until};
+use crate::harness::{Cluster, Running, orders, poll_until, s};
 
 /// How many messages to publish between leader kills. This is enough to fill the producer's window,
 /// and small enough that the input file lasts for three kills.
@@ -53,7 +53,7 @@ fn published_file_is_intact_after_three_failovers() {
         &text,
     );
     assert_eq!(cluster.stat("orders", "length"), 0);
-    cluster.converge();
+    cluster.await_convergence();
 }
 
 /// Guarantees P3, P4: with two consumers on a totally ordered queue, messages are first
@@ -101,7 +101,7 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
             consumers.remove(active).kill();
         }
     });
-    until("an empty queue", s(180), || {
+    poll_until("an empty queue", s(180), || {
         (cluster.stat("orders", "length") == 0).then_some(())
     });
     let survivor = consumers.remove(0);
@@ -110,7 +110,7 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
 
     let leases = files.map(|file| printed_leases(&file));
     assert_leases(&leases, &text);
-    cluster.converge();
+    cluster.await_convergence();
 }
 
 /// Guarantees P1, P2: after all nodes are killed at once, every confirmed message is at the
@@ -120,7 +120,7 @@ fn confirmed_publishes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "orders"]).ok();
     let mut stored = 0;
-    let mut term = cluster.converge()[0].term;
+    let mut term = cluster.await_convergence()[0].term;
     let mut round = 0;
     let mut in_flight = 0;
     while in_flight < 5 {
@@ -168,7 +168,7 @@ fn confirmed_publishes_survive_killing_all_nodes() {
         // The term must have increased. A leader may replicate entries before it stores them
         // itself. If it resumed its old term after a crash, it could write different entries with
         // the same index and term, and the replicas would diverge.
-        let status = cluster.converge();
+        let status = cluster.await_convergence();
         assert!(
             status.iter().all(|replica| replica.term > term),
             "P10: no election after {term}: {status:#?}"
@@ -211,7 +211,7 @@ fn publish_through_kills(
 /// Waits until the queue's last position reaches `target`.
 fn wait_for_growth(cluster: &Cluster, target: u64) {
     let what = format!("position {target}");
-    until(&what, s(120), || {
+    poll_until(&what, s(120), || {
         (cluster.stat("orders", "last_position") >= target).then_some(())
     });
 }
@@ -219,7 +219,7 @@ fn wait_for_growth(cluster: &Cluster, target: u64) {
 /// Waits until half of the messages published so far are done. Returns the index of the active
 /// consumer's file.
 fn until_half_done(cluster: &Cluster, files: &[impl AsRef<Path>]) -> usize {
-    until("half of it to be done", s(120), || {
+    poll_until("half of it to be done", s(120), || {
         let stat = cluster.json(&["stat", "orders"]);
         let figure = |key: &str| stat[key].as_u64().expect("a figure");
         (figure("length") * 2 <= figure("last_position")).then_some(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_client::{Client, Error, SubscriptionSettings, Unmet};
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 async fn create(client: &Client, queue: &str, lease: Duration) {
     let settings = SubscriptionSettings {
@@ -82,7 +82,7 @@ fn unanswered_request_times_out_and_is_cleaned_up() {
             .await;
         assert_matches!(answer, Err(Error::OutOfTime { .. }));
     });
-    until("the request has expired", s(10), || {
+    poll_until("the request has expired", s(10), || {
         (cluster.stat("nobody", "length") == 0).then_some(())
     });
 }

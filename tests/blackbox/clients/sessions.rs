@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use quorate_client::{Error, Message, Peek, Pending, Reason};
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// The message body that [`publish_until_killed`] sends.
 pub fn body(round: u64, number: u64) -> String {
@@ -19,9 +19,9 @@ pub fn body(round: u64, number: u64) -> String {
 }
 
 /// Publishes with a full window, kills all nodes at once after about 1,000 receipts, and drops the
-/// producer. Returns the confirmed bodies and their positions in publish order, and whether any
-/// message was in flight at the kill. That flag can be false if this thread was descheduled just
-/// before the kill.
+/// producer. Returns the confirmed bodies with their positions, in publish order. Also returns
+/// whether any message was in flight at the kill, which can be false if this thread was descheduled
+/// just before.
 pub fn publish_until_killed(
     cluster: &mut Cluster,
     queue: &str,
@@ -153,7 +153,7 @@ fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
         let mut first = attach().await.expect("a consumer");
         let stale = first.next().await.expect("a delivery").expect("a delivery");
         first.set_credit(0);
-        until("the end of the lease", s(10), || {
+        poll_until("the end of the lease", s(10), || {
             (cluster.stat("q", "leased") == 0).then_some(())
         });
         let mut second = attach().await.expect("a second consumer");

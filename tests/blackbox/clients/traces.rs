@@ -25,7 +25,7 @@ use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 #[path = "../../../client/tests/suite/otel.rs"]
 mod otel;
@@ -164,7 +164,7 @@ fn exported_spans_form_one_trace_tree() {
     provider.shutdown().expect("the spans are sent");
     (0..3).for_each(|node| assert_eq!(cluster.node(node).stop(), 0)); // flushes the nodes' spans
 
-    let spans = until("all spans", s(10), || {
+    let spans = poll_until("all spans", s(10), || {
         let spans = collector.0.lock().clone();
         (spans
             .iter()

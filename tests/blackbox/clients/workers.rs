@@ -14,7 +14,7 @@ use quorate_client::{
 };
 use tokio::sync::Notify;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 async fn create(client: &Client, queue: &str, subscription: SubscriptionSettings) {
     let created = client.queues().create(queue, subscription).await;
@@ -85,14 +85,14 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
                     std::future::pending::<()>().await;
                 }
             });
-        until("the message to be leased", s(10), || {
+        poll_until("the message to be leased", s(10), || {
             (cluster.stat("doomed", "leased") == 1).then_some(())
         });
         assert!(!over.load(Ordering::SeqCst));
         cluster
             .quorate(&["sub", "seek", "doomed", "default", "--to", "2"])
             .ok();
-        until("the handler to be cancelled", s(5), || {
+        poll_until("the handler to be cancelled", s(5), || {
             over.load(Ordering::SeqCst).then_some(())
         });
         worker.stop().await.expect("an orderly end");
@@ -137,11 +137,11 @@ fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
             let go = waiting.clone();
             async move { go.notified().await }
         });
-        until("all to be leased", s(10), || {
+        poll_until("all to be leased", s(10), || {
             (cluster.stat("jobs", "leased") == 5).then_some(())
         });
         let stopping = tokio::spawn(worker.stop());
-        until("the others to be free", s(10), || {
+        poll_until("the others to be free", s(10), || {
             (cluster.stat("jobs", "ready") == 4).then_some(())
         });
         assert_eq!(
@@ -165,7 +165,7 @@ fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
             .concurrency(1)
             .grace(Duration::from_millis(300));
         let worker = worker.start(|_: Job<u64>| std::future::pending::<()>());
-        until("some to be leased", s(10), || {
+        poll_until("some to be leased", s(10), || {
             (cluster.stat("jobs", "leased") > 0).then_some(())
         });
         let stopped = tokio::time::timeout(s(5), worker.stop())
@@ -223,7 +223,7 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
                 _ => Ok(Outcome::park("no such customer")),
             }
         });
-        until("all to be settled", s(10), || {
+        poll_until("all to be settled", s(10), || {
             let figures = (cluster.stat("mixed", "parked"), cluster.stat("mixed", "retrying"));
             (figures == (3, 2)).then_some(())
         });
@@ -257,7 +257,7 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
             values.lock().push(job.value);
             async {}
         });
-        until("both to be gone", s(10), || (cluster.stat("mixed", "length") == 3).then_some(()));
+        poll_until("both to be gone", s(10), || (cluster.stat("mixed", "length") == 3).then_some(()));
         worker.stop().await.expect("an orderly end");
         assert_eq!(*seen.lock(), [7]);
     });
@@ -301,7 +301,7 @@ fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
                     }
                 });
         publish(&client, "first", 1..=ORDERS).await;
-        until("the first step of all", s(60), || {
+        poll_until("the first step of all", s(60), || {
             (cluster.stat("first", "length") == 0).then_some(())
         });
         worker.stop().await.expect("an orderly end");
@@ -390,7 +390,7 @@ fn handlers_for_the_same_key_run_sequentially() {
                         Outcome::Ack
                     }
                 });
-        until("all to be done", s(30), || {
+        poll_until("all to be done", s(30), || {
             (cluster.stat("keyed", "length") == 0).then_some(())
         });
         worker.stop().await.expect("an orderly end");
@@ -428,7 +428,7 @@ fn transaction_conflict_does_not_count_as_a_failed_attempt_by_default() {
                 let done = job.transaction().require_unchanged("sold", seen.as_ref());
                 Ok::<_, Error>(done.put_json("sold", &(sold + 1)))
             });
-        until("all to be done", s(60), || {
+        poll_until("all to be done", s(60), || {
             (cluster.stat("orders", "length") == 0).then_some(())
         });
         worker.stop().await.expect("an orderly end");
@@ -460,7 +460,7 @@ fn transaction_conflict_counts_as_a_failed_attempt_when_on_conflict_is_retry() {
             .on_conflict(OnConflict::Retry);
         let worker =
             worker.start(async |job: Job<u64>| job.transaction().require_version("order/1", 7));
-        until("it to be parked", s(10), || {
+        poll_until("it to be parked", s(10), || {
             (cluster.stat("orders", "parked") == 1).then_some(())
         });
         worker.stop().await.expect("an orderly end");
@@ -507,10 +507,10 @@ fn handler_timeout_counts_as_a_failed_attempt_but_snoozing_does_not() {
                         }
                     }
                 });
-        until("one to be left", s(10), || {
+        poll_until("one to be left", s(10), || {
             (cluster.stat("early", "parked") == 1).then_some(())
         });
-        until("the other to be done", s(10), || {
+        poll_until("the other to be done", s(10), || {
             (cluster.stat("early", "length") == 1).then_some(())
         });
         worker.stop().await.expect("an orderly end");

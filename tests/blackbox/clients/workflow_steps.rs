@@ -1,4 +1,4 @@
-//! Tests what workers do with conflicts, backpressure and forgotten transactions, and their
+//! Tests how workers handle conflicts, backpressure and forgotten transactions. Also tests handler
 //! results, fan-ins and events.
 
 use std::assert_matches;
@@ -13,7 +13,7 @@ use quorate_client::{
 use serde_json::json;
 
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// Runs `test` with two queues: `jobs` keeps statuses and parks a message at its first failure, and
 /// `next` is limited to one message.
@@ -253,7 +253,7 @@ fn publisher_can_read_a_jobs_outcome_or_cancel_the_running_job() {
             (parked.state, &*parked.stack),
             (MessageState::Parked, "at ship")
         );
-        until("the third to run", s(10), || {
+        poll_until("the third to run", s(10), || {
             (cluster.stat("jobs", "leased") == 1).then_some(())
         });
         assert!(

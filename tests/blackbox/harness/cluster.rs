@@ -8,7 +8,7 @@ use quorate_client::{Client, Role};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Command, Node, Output, runtime, s, until};
+use super::{Command, Node, Output, poll_until, runtime, s};
 
 /// A cluster under test. The field order matters: dropping the cluster must kill the nodes before
 /// it removes their directory.
@@ -208,7 +208,7 @@ impl Cluster {
             Some(self.quorate(&["cluster", "status", "-o", "json"]))
                 .filter(|status| status.code == 0)
         };
-        until("a status with a quorum", s(60), ask)
+        poll_until("a status with a quorum", s(60), ask)
             .lines()
             .iter()
             .map(replica)
@@ -217,7 +217,7 @@ impl Cluster {
 
     /// The name and purged log index of each reachable member. `cluster status` does not show this
     /// index.
-    pub fn purged(&self) -> Vec<(String, u64)> {
+    pub fn purged_indexes(&self) -> Vec<(String, u64)> {
         let client = self.client(s(10));
         let status = runtime()
             .block_on(async { client.cluster().status().await.expect("a member answers") });
@@ -240,7 +240,7 @@ impl Cluster {
 
     /// The index of the leader. Waits for any election to finish.
     pub fn leader(&self) -> usize {
-        until("one leader", s(30), || {
+        poll_until("one leader", s(30), || {
             let status = self.quorate(&["cluster", "status", "-o", "json", "--timeout", "5s"]);
             let lines = if status.code == 0 {
                 status.lines()
@@ -291,7 +291,7 @@ impl Cluster {
     pub fn start_all(&mut self) {
         self.nodes.iter_mut().for_each(Node::start);
         self.nodes.iter_mut().for_each(Node::wait_ready);
-        until("a vote for every node", s(60), || {
+        poll_until("a vote for every node", s(60), || {
             let voters = self
                 .status()
                 .into_iter()
@@ -313,10 +313,10 @@ impl Cluster {
 
     /// Waits until every member is reachable and has applied the same index. Then asserts that the
     /// digests match, which means the states are identical (P10).
-    pub fn converge(&self) -> Vec<Replica> {
+    pub fn await_convergence(&self) -> Vec<Replica> {
         let mut seen = Vec::new();
         let what = "all members at the same index";
-        let status = until(what, s(60), || {
+        let status = poll_until(what, s(60), || {
             seen = self.status();
             let first = |r: &Replica| {
                 seen.iter()

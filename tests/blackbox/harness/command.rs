@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::{QUORATE, s, until};
+use super::{QUORATE, poll_until, s};
 
 /// A command that has not been started yet.
 pub struct Command {
@@ -147,7 +147,7 @@ impl Running {
     pub fn wait(mut self) -> Output {
         let left = self.timeout.saturating_sub(self.started.elapsed());
         let what = format!("the end of: {}", self.shown);
-        let status = until(&what, left, || {
+        let status = poll_until(&what, left, || {
             self.child.try_wait().expect("a child can be waited for")
         });
         let stdout = read_whole_file(&self.stdout);

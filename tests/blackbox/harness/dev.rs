@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use super::{Command, Output, Running, ports, s, until};
+use super::{Command, Output, Running, poll_until, ports, s};
 
 /// Distance between the ports of two nodes of `dev`.
 const PORTS_PER_NODE: u16 = 10;
@@ -27,7 +27,7 @@ impl Dev {
             .env("TMPDIR", scratch)
             .timeout(s(600));
         let mut running = command.start();
-        let line = until("the ready line of dev", s(60), || {
+        let line = poll_until("the ready line of dev", s(60), || {
             assert!(running.is_running(), "dev ended before it was ready");
             running
                 .output()
@@ -50,7 +50,7 @@ impl Dev {
             line.strip_prefix("console and HTTP API at ")
                 .map(str::to_owned)
         };
-        until("the console's address", s(10), || {
+        poll_until("the console's address", s(10), || {
             self.running.error_output().lines().find_map(address)
         })
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// A private tmpfs mount. Processes that use it must exit before it is dropped.
+/// A private tmpfs mount. Drop it only after every process that uses it has exited.
 pub struct SmallVolume(TempDir);
 
 impl SmallVolume {

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::history::{History, Lease, Order, Outcome};
-use super::{Cluster, runtime, s, until};
+use super::{Cluster, poll_until, runtime, s};
 
 /// The number of keys, which is also the number of publishers and of workers.
 const KEYS: u8 = 4;
@@ -58,8 +58,8 @@ impl Load {
         let publishers = (0..KEYS)
             .map(|key| runtime.spawn(workload.clone().publish(key)))
             .collect();
-        (0..KEYS).for_each(|_| drop(runtime.spawn(workload.clone().work())));
-        runtime.spawn(workload.clone().read());
+        (0..KEYS).for_each(|_| drop(runtime.spawn(workload.clone().run_worker())));
+        runtime.spawn(workload.clone().poll_last_position());
         let load = Self {
             workload,
             publishers,
@@ -79,7 +79,7 @@ impl Load {
             let history = history.lock();
             (history.publishes.len(), history.leases.len())
         };
-        until("the work to go on", WAIT_TIMEOUT, || {
+        poll_until("the work to go on", WAIT_TIMEOUT, || {
             let history = history.lock();
             let stored = history.publishes[publishes..]
                 .iter()
@@ -120,7 +120,7 @@ impl Load {
         publishers
             .into_iter()
             .for_each(|publisher| runtime.block_on(publisher).expect("no panic"));
-        until("all orders to be done", WAIT_TIMEOUT, || {
+        poll_until("all orders to be done", WAIT_TIMEOUT, || {
             (cluster.stat("orders", "length") == 0).then_some(())
         });
         let [stored, done] =
@@ -133,7 +133,7 @@ impl Load {
             ..std::mem::take(&mut *workload.history.lock())
         };
         assert_eq!(history.check(), Ok(()));
-        cluster.converge();
+        cluster.await_convergence();
         let stored = history.stored.len();
         let leases = history.leases.len();
         let reads = history.reads.len();
@@ -179,7 +179,7 @@ impl Workload {
         }
     }
 
-    async fn work(self: Arc<Self>) {
+    async fn run_worker(self: Arc<Self>) {
         let client = self.client();
         let [orders, done] = ["orders", "done"].map(|name| client.queue::<Order>(name));
         loop {
@@ -211,7 +211,7 @@ impl Workload {
         }
     }
 
-    async fn read(self: Arc<Self>) {
+    async fn poll_last_position(self: Arc<Self>) {
         let queues = self.client().queues();
         loop {
             sleep(PAUSE).await;

@@ -54,7 +54,7 @@ pub fn root() -> &'static Path {
 
 /// Polls until `check` returns something. After `timeout` it panics, and names `what` it waited
 /// for.
-pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option<T>) -> T {
+pub fn poll_until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         // Read the clock before the check, so that a slow machine gets one last check after the

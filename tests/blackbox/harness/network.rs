@@ -82,7 +82,7 @@ impl Network {
 
     /// Applies `link` to each (sender, receiver) pair that `is_chosen` selects, and heals all other
     /// links.
-    pub fn set(&self, link: Link, is_chosen: impl Fn(usize, usize) -> bool) {
+    pub fn set_links(&self, link: Link, is_chosen: impl Fn(usize, usize) -> bool) {
         let of = |from, to| {
             if is_chosen(from, to) {
                 link

@@ -27,7 +27,7 @@ pub struct Block {
 }
 
 /// All fenced blocks of a page, in order.
-pub fn fenced(page: &str) -> Vec<Fenced> {
+pub fn fenced_blocks(page: &str) -> Vec<Fenced> {
     let mut found: Vec<Fenced> = Vec::new();
     let mut inside = false;
     for (number, line) in page.lines().enumerate() {
@@ -53,13 +53,13 @@ pub fn fenced(page: &str) -> Vec<Fenced> {
 }
 
 /// The `sh` blocks with the `text` blocks that follow them.
-pub fn blocks(page: &str) -> Vec<Block> {
+pub fn command_blocks(page: &str) -> Vec<Block> {
     let mut found: Vec<Block> = Vec::new();
     for Fenced {
         line,
         language,
         lines,
-    } in fenced(page)
+    } in fenced_blocks(page)
     {
         match language.as_str() {
             "sh" => found.push(Block {
@@ -80,7 +80,7 @@ pub fn blocks(page: &str) -> Vec<Block> {
 
 /// Creates a directory for `PATH` under `scratch`, with a `quorate` symlink to the binary under
 /// test.
-pub fn bin(scratch: &Path) -> PathBuf {
+pub fn create_bin_dir(scratch: &Path) -> PathBuf {
     let bin = scratch.join("bin");
     fs::create_dir_all(&bin).expect("a directory for the command");
     symlink(QUORATE, bin.join("quorate")).expect("a link to the command");

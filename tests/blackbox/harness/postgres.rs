@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Signal, getuid};
 use tempfile::TempDir;
 
-use super::{Command, Running, s, until};
+use super::{Command, Running, poll_until, s};
 
 /// Debian installs the binaries here, in one directory per version.
 const INSTALLED: &str = "/usr/lib/postgresql";
@@ -65,7 +65,7 @@ impl Postgres {
         // example while the server runs.
         let server = server.timeout(s(1800)).start();
         let database = Self { bin, server, dir };
-        until("PostgreSQL to answer", s(60), || {
+        poll_until("PostgreSQL to answer", s(60), || {
             (database.psql("SELECT 1").run().code == 0).then_some(())
         });
         database
@@ -92,7 +92,8 @@ impl Postgres {
         Command::of(psql.to_str().expect("a path in UTF-8"), "", &args)
     }
 
-    /// Shuts the server down immediately. SIGKILL would leak a shared memory segment.
+    /// Asks the server for an immediate shutdown, because SIGKILL would leak a shared memory
+    /// segment.
     pub fn stop(self) {
         self.server.signal(Signal::QUIT);
         self.server.wait();

@@ -1,4 +1,4 @@
-//! One `quorate serve` process and its data directory, over any number of starts.
+//! Starts, stops and restarts one `quorate serve` process, keeping its data directory.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use super::{QUORATE, command::Output, ports, s, until};
+use super::{QUORATE, command::Output, poll_until, ports, s};
 
 /// A node of a cluster under test. Its process is killed on drop.
 pub struct Node {
@@ -127,7 +127,7 @@ impl Node {
 
     /// Waits for the node's ready line. Panics if the process exits first.
     pub fn wait_ready(&mut self) {
-        let started = until(&format!("the ready line of {}", self.name), s(60), || {
+        let started = poll_until(&format!("the ready line of {}", self.name), s(60), || {
             if let Some(status) = self.child().try_wait().expect("a child can be waited for") {
                 return Some(Err(status));
             }
@@ -163,7 +163,7 @@ impl Node {
     /// Waits for the process to exit. Returns its output, with the log from byte offset `before`.
     fn wait_exit_since(&mut self, before: u64, within: Duration) -> Output {
         let what = format!("the end of {}", self.name);
-        let status = until(&what, within, || {
+        let status = poll_until(&what, within, || {
             self.child().try_wait().expect("a child can be waited for")
         });
         self.child = None;
@@ -199,7 +199,7 @@ impl Node {
     pub fn stop(&mut self) -> i32 {
         self.signal(Signal::TERM);
         let what = format!("the orderly end of {}", self.name);
-        let status = until(&what, s(20), || {
+        let status = poll_until(&what, s(20), || {
             self.child().try_wait().expect("a child can be waited for")
         });
         self.child = None;

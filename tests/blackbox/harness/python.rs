@@ -11,7 +11,7 @@ const NEEDED: &str = "this test needs Python 3.10 or newer with venv and pip, fo
 
 /// Returns the Python interpreter of a virtual environment with these requirements. Creates the
 /// environment if it is missing or out of date.
-pub fn installed(requirements: &str, name: &str) -> PathBuf {
+pub fn ensure_venv(requirements: &str, name: &str) -> PathBuf {
     let wanted = fs::read_to_string(root().join(requirements)).expect("the requirements");
     let check =
         "import sys, venv, ensurepip; assert sys.version_info >= (3, 9); print(sys.version)";

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use super::{Command, Running, ports, python, s, until};
+use super::{Command, Running, poll_until, ports, python, s};
 
 /// A mock S3 server with the bucket `backups`. It is killed on drop.
 pub struct S3 {
@@ -12,9 +12,9 @@ pub struct S3 {
     endpoint: String,
 }
 
-fn run(args: &[&str]) -> Command {
+fn python_command(args: &[&str]) -> Command {
     static PYTHON: LazyLock<PathBuf> =
-        LazyLock::new(|| python::installed("tests/blackbox/harness/s3.txt", "s3-python"));
+        LazyLock::new(|| python::ensure_venv("tests/blackbox/harness/s3.txt", "s3-python"));
     Command::of(PYTHON.to_str().expect("a path in UTF-8"), "", args)
         .env("no_proxy", Path::new("127.0.0.1"))
 }
@@ -23,7 +23,7 @@ impl S3 {
     /// Starts the server and waits until it answers.
     pub fn start() -> Self {
         let port = ports::free();
-        let server = run(&[
+        let server = python_command(&[
             "-m",
             "moto.server",
             "-H",
@@ -32,7 +32,7 @@ impl S3 {
             &port.to_string(),
         ])
         .start();
-        until("moto listens", s(120), || {
+        poll_until("moto listens", s(120), || {
             TcpStream::connect(("127.0.0.1", port)).ok()
         });
         let s3 = Self {
@@ -72,7 +72,7 @@ impl S3 {
 
     fn request(&self, method: &str) -> String {
         let program = "import sys, urllib.request as u; print(u.urlopen(u.Request(sys.argv[1], method=sys.argv[2])).read())";
-        run(&["-c", program, &format!("{}/backups", self.endpoint), method])
+        python_command(&["-c", program, &format!("{}/backups", self.endpoint), method])
             .run()
             .ok()
             .stdout

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-use super::{QUORATE, until};
+use super::{QUORATE, poll_until};
 
 /// A command running on a pseudo-terminal. It is killed on drop.
 pub struct Terminal {
@@ -79,7 +79,7 @@ impl Terminal {
 
     /// Waits until the output contains `part`.
     pub fn wait_for(&mut self, part: &str, timeout: Duration) -> String {
-        until(&format!("{part:?} on the terminal"), timeout, || {
+        poll_until(&format!("{part:?} on the terminal"), timeout, || {
             Some(self.output()).filter(|output| output.contains(part))
         })
     }
@@ -97,8 +97,8 @@ impl Terminal {
     }
 
     /// Waits for the command to exit, and returns its exit code and full output.
-    pub fn end(mut self, timeout: Duration) -> (i32, String) {
-        let status = until("the end of a command on a terminal", timeout, || {
+    pub fn wait_exit(mut self, timeout: Duration) -> (i32, String) {
+        let status = poll_until("the end of a command on a terminal", timeout, || {
             self.output();
             self.child.try_wait().expect("a child can be waited for")
         });

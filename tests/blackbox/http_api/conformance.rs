@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{admin_token, api_of, single_node, with_token};
 use crate::harness::curl::{Curl, Reply};
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 fn etag(reply: &Reply) -> &str {
     reply
@@ -129,7 +129,7 @@ fn server_sent_event_stream_reports_an_error_event_when_there_is_no_leader() {
     let api = api_of(&cluster, (leader + 1) % 3);
     cluster.kill(leader);
     cluster.kill((leader + 2) % 3);
-    until("the node to miss its leader", s(30), || {
+    poll_until("the node to miss its leader", s(30), || {
         (api.call(path, "").status == 503).then_some(())
     });
     let stream = api.header("Accept: text/event-stream").call(path, "");
@@ -214,7 +214,7 @@ fn key_watches_count_against_the_connection_quota() {
     let watch = || api.call("GET /v1/kv/k?namespace=small&version=0&wait_ms=30000", "");
     let replies = std::thread::scope(|scope| {
         let watches = [scope.spawn(watch), scope.spawn(watch)];
-        until("one to be refused", s(20), || {
+        poll_until("one to be refused", s(20), || {
             watches.iter().any(|one| one.is_finished()).then_some(())
         });
         api.ok("PUT /v1/kv/k?namespace=small", "v");

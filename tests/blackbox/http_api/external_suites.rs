@@ -1,5 +1,5 @@
-//! Suites in other languages: schemathesis against the OpenAPI description, and the console in a
-//! browser.
+//! Runs the suites that are written in other languages. Schemathesis fuzzes the API from its
+//! OpenAPI description, and a browser tests the console.
 
 use std::path::Path;
 
@@ -37,7 +37,7 @@ const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_co
 
 /// Runs schemathesis, and returns how many cases it tried.
 fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
-    let program = python::installed("tests/blackbox/http_api/schemathesis.txt", "schemathesis")
+    let program = python::ensure_venv("tests/blackbox/http_api/schemathesis.txt", "schemathesis")
         .with_file_name("st");
     std::fs::write(dir.join("schemathesis.toml"), CONFIG).expect("a file");
     let url = api.url("/v1/openapi.json");

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{api_of, text};
 use crate::harness::curl::{Curl, Reply};
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 const PUBLISHERS: usize = 3;
 const KEYS_EACH: u64 = 4;
@@ -33,7 +33,7 @@ impl Run {
         request: &str,
         body: &str,
     ) -> Reply {
-        until(request, s(120), || {
+        poll_until(request, s(120), || {
             node += 1;
             let api = headers
                 .iter()
@@ -85,7 +85,7 @@ impl Run {
 
     /// Asserts that a queue has each key's numbers once and in order. Returns how many messages it
     /// has.
-    fn check(&self, queue: &str) -> u64 {
+    fn assert_queue_in_order(&self, queue: &str) -> u64 {
         let mut next = BTreeMap::<String, u64>::new();
         let mut from = Value::from(1);
         let mut count = 0;
@@ -126,7 +126,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-fn run(kills: usize) {
+fn run_with_leader_kills(kills: usize) {
     let mut cluster = Cluster::start(3, &[]);
     let run = &Run {
         nodes: (0..3).map(|node| api_of(&cluster, node)).collect(),
@@ -146,7 +146,7 @@ fn run(kills: usize) {
         (0..CONSUMERS).for_each(|me| _ = threads.spawn(move || run.consume(me)));
         for _ in 0..kills {
             let before = run.processed.load(Relaxed);
-            until("progress", s(60), || {
+            poll_until("progress", s(60), || {
                 (run.processed.load(Relaxed) >= before + 10).then_some(())
             });
             let leader = cluster.leader();
@@ -157,15 +157,15 @@ fn run(kills: usize) {
         publishers
             .into_iter()
             .for_each(|publisher| publisher.join().expect("the publisher"));
-        until("the backlog", s(120), || {
+        poll_until("the backlog", s(120), || {
             (run.processed.load(Relaxed) >= run.published.load(Relaxed)).then_some(())
         });
     });
     let published = run.published.load(Relaxed);
     assert_eq!(
         [
-            run.check("in"),
-            run.check("out"),
+            run.assert_queue_in_order("in"),
+            run.assert_queue_in_order("out"),
             run.processed.load(Relaxed)
         ],
         [published; 3]
@@ -174,11 +174,11 @@ fn run(kills: usize) {
 
 #[test]
 fn messages_are_processed_exactly_once_and_in_order_across_three_failovers() {
-    run(3);
+    run_with_leader_kills(3);
 }
 
 #[test]
 #[ignore = "full tier: slow"]
 fn messages_are_processed_exactly_once_and_in_order_across_twenty_failovers() {
-    run(20);
+    run_with_leader_kills(20);
 }

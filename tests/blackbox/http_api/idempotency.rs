@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{admin_token, create_user_client, single_node, stats, with_token};
-use crate::harness::{s, until};
+use crate::harness::{poll_until, s};
 
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
@@ -84,7 +84,7 @@ fn idempotency_key_expires_after_its_window() {
     let keyed = api.header("Idempotency-Key: a");
     keyed.ok(PUBLISH, "x");
     let usage = || api.get("/v1/namespaces")["namespaces"][0].take();
-    until("the record and its session", s(30), || {
+    poll_until("the record and its session", s(30), || {
         (usage()["keys"] == 0 && usage()["producers"] == 0).then_some(())
     });
     assert_eq!(keyed.ok(PUBLISH, "x")["position"], 2);

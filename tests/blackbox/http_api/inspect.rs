@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{BATCH, pluck, single_node, stats};
 use crate::harness::curl::Curl;
-use crate::harness::{s, until};
+use crate::harness::{poll_until, s};
 
 const SUB: &str = "/v1/queues/q/subscriptions/default";
 
@@ -128,7 +128,7 @@ fn queues_are_filtered_sorted_and_paged_on_the_server() {
 #[test]
 fn publish_rate_history_shows_a_nonzero_rate_after_publishing() {
     let (_cluster, api) = single_node(&[], "");
-    until("a rate", s(60), || {
+    poll_until("a rate", s(60), || {
         api.ok("POST /v1/queues/q/messages", "x");
         let rates = pluck(
             &api.get(&format!("{SUB}/rates"))["points"],

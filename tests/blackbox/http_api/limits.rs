@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{BATCH, admin_token, api_of, pluck, single_node, stats, with_token};
 use crate::harness::frames::{self, DATA, END_HEADERS, HEADERS, frame};
-use crate::harness::{Cluster, Node, s, until};
+use crate::harness::{Cluster, Node, poll_until, s};
 
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
@@ -137,14 +137,14 @@ fn long_polls_count_as_client_connections_and_do_not_block_health_probes() {
     let node = &cluster.nodes()[0];
     let poll = request_head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#;
     let mut polls = Vec::new();
-    until("the limit", s(60), || {
+    poll_until("the limit", s(60), || {
         polls.extend((0..8).map(|_| connect_and_send(node, &poll)));
         (api.call("GET /v1/queues", "").status == 429).then_some(())
     });
     assert!(polls.len() >= 80);
     assert_eq!(node.get("/readyz").0, 200);
     drop(polls);
-    until("free slots", s(30), || {
+    poll_until("free slots", s(30), || {
         (api.call("GET /v1/queues", "").status == 200).then_some(())
     });
 }
@@ -168,7 +168,7 @@ fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
     let waiting = admin.clone();
     let receive = "POST /v1/queues/q/receive?namespace=shop";
     let poll = std::thread::spawn(move || waiting.ok(receive, r#"{"wait_ms":60000}"#));
-    until("the poll", s(30), || {
+    poll_until("the poll", s(30), || {
         admin.get("/v1/consumers?namespace=shop")["consumers"]
             .get(0)
             .cloned()
@@ -345,7 +345,7 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
                 .write_all(&[step, upload(stream, END_STREAM, "whole")].concat())
                 .unwrap();
             whole.push("whole");
-            until("the complete upload", s(30), || {
+            poll_until("the complete upload", s(30), || {
                 (stored().len() >= whole.len()).then_some(())
             });
         }

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::partitions::{key_in, lease, settle, spread_over_shards, stat_by_partition};
 use super::{api_of, single_node};
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 #[test]
 fn publish_with_a_key_enters_at_its_partition_through_any_node() {
@@ -69,7 +69,7 @@ fn waiting_receive_finds_the_partitions_that_its_queue_gets() {
     let (_cluster, api) = single_node(&[], r#"{"order":"key"}"#);
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| api.ok("POST /v1/queues/q/receive", r#"{"wait_ms":20000}"#));
-        until("the receive waits", s(20), || {
+        poll_until("the receive waits", s(20), || {
             let listed = api.ok("GET /v1/queues/q/subscriptions/default/consumers", "");
             listed["consumers"].get(0).cloned()
         });

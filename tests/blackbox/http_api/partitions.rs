@@ -10,16 +10,16 @@ use super::{
     BATCH, admin_token, api_of, create_user_client, pluck, single_node, stats, text, with_token,
 };
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, Command, s, until};
+use crate::harness::{Cluster, Command, poll_until, s};
 
 const SUB: &str = "/v1/queues/q/subscriptions/default";
 
-/// One node, whose queue `q` has these settings besides its partitions.
+/// Starts one node with a partitioned queue `q`. `more` holds the queue's other settings.
 fn start_partitioned_node(more: &str) -> (Cluster, Curl) {
     single_node(&[], &format!(r#"{{"partitions":4,"shards":1{more}}}"#))
 }
 
-/// Publishes a message to each of these partitions, with that number as its body.
+/// Publishes a message to each of these partitions, with the partition's number as its body.
 fn publish(api: &Curl, partitions: &[u32]) {
     let messages: Vec<_> = partitions
         .iter()
@@ -33,7 +33,7 @@ fn publish(api: &Curl, partitions: &[u32]) {
     // case, wait here for the messages to reach their partitions.
     if answer["reason"] == "IN_TRANSIT" {
         let has_arrived = || api.call(&format!("GET {SUB}"), "").json()["stats"]["in_transit"] == 0;
-        until("their arrival", s(60), || has_arrived().then_some(()));
+        poll_until("their arrival", s(60), || has_arrived().then_some(()));
     }
 }
 
@@ -306,7 +306,7 @@ fn statistics_and_searches_cover_all_partitions() {
                 .last()
                 .map(|point| point["length"].clone())
         };
-        until("a sample of all partitions", s(30), || {
+        poll_until("a sample of all partitions", s(30), || {
             (last()? == length).then_some(())
         });
     }
@@ -360,11 +360,11 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
         &format!("POST {SUB}/seek"),
         r#"{"to":"2001-01-01T00:00:00Z"}"#,
     );
-    until("all messages again", s(30), || {
+    poll_until("all messages again", s(30), || {
         (stat_by_partition(&api, "ready") == [1, 1, 1, 1]).then_some(())
     });
     api.ok("POST /v1/queues/q/purge", "");
-    until("no messages", s(30), || {
+    poll_until("no messages", s(30), || {
         (stats(&api)["length"] == 0).then_some(())
     });
 
@@ -457,7 +457,7 @@ pub(super) fn spread_over_shards(api: &Curl) -> [String; 3] {
         201
     );
     api.ok("PUT /v1/cluster/balancing", r#"{"paused":true}"#);
-    until("different leaders", s(60), || {
+    poll_until("different leaders", s(60), || {
         let layout = api.get("/v1/shards");
         let [first, second] = [0, 1].map(|shard| {
             layout["shards"][shard]["leader"]
@@ -528,7 +528,7 @@ fn client_certificate_authenticates_requests_that_a_follower_forwards_to_any_sha
             &file("root.key"),
         ])
     };
-    until("a leader", s(60), || {
+    poll_until("a leader", s(60), || {
         (through(0).call("GET /v1/queues", "").status == 200).then_some(())
     });
     through(0).ok("PUT /v1/users/root", super::ADMIN);
@@ -557,7 +557,7 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
     let mut cluster = Cluster::start(3, &["--voters-max", "3"]);
     let data_node = cluster.add("n4");
     cluster.restart(data_node);
-    until("the node is ready", s(60), || {
+    poll_until("the node is ready", s(60), || {
         (cluster.nodes()[data_node].get("/readyz").0 == 200).then_some(())
     });
     let api = api_of(&cluster, cluster.leader());
@@ -660,7 +660,7 @@ fn consumer_of_all_partitions_is_counted_once() {
     let runtime = crate::harness::runtime();
     let queue = cluster.client(s(60)).queue::<u32>("q");
     let _consumer = runtime.block_on(queue.consumer().attach()).unwrap();
-    crate::harness::until("it attaches to several partitions", s(60), || {
+    crate::harness::poll_until("it attaches to several partitions", s(60), || {
         let listed = api.get("/v1/queues/q/subscriptions/default/consumers");
         listed["consumers"].get(1).map(drop)
     });

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{admin_token, api_of, create_user_client, with_token};
 use crate::harness::curl::{Curl, Reply};
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, PeekOrConsume, ReadAndWrite, User};
 
 #[derive(Clone, Copy)]
@@ -189,7 +189,7 @@ fn populate_cluster(admin: &Curl) {
     );
     admin.ok("POST /v1/queues/q/messages", "x");
     admin.ok("POST /v1/queues/q/receive", "");
-    until("a sample", s(30), || {
+    poll_until("a sample", s(30), || {
         has_visible_items(&admin.get("/v1/rates")).then_some(())
     });
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{api_of, pluck, single_node, stats};
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 fn publish(api: &Curl, count: usize) {
     (1..=count).for_each(|nth| _ = api.ok("POST /v1/queues/q/messages", nth.to_string()));
@@ -23,7 +23,7 @@ fn settle(api: &Curl, leases: &Value) -> Value {
 }
 
 fn until_no_consumers(api: &Curl) {
-    until("the end of the sessions", s(30), || {
+    poll_until("the end of the sessions", s(30), || {
         (stats(api)["consumers"] == 0).then_some(())
     });
 }
@@ -75,7 +75,7 @@ fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     // Wait longer than a consumer session without a stream would normally last.
     sleep(s(2));
     cluster.kill(leader);
-    until("a new leader", s(30), || {
+    poll_until("a new leader", s(30), || {
         (api.call("GET /v1/queues/q", "").status == 200).then_some(())
     });
     sleep(s(2));

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{admin_token, api_of, create_user_client, pluck, with_token};
 use crate::harness::curl::{Curl, Reply};
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 use crate::shards::run;
 
 fn registry_of(cluster: &Cluster, node: usize, namespace: &str) -> Curl {
@@ -70,7 +70,7 @@ fn equal_schemas_share_an_id_across_spellings_and_subjects() {
     let plain = json!({ "schema": r#"{"type":"array","items":"int"}"# });
     let saved =
         json!({ "schema": "\u{feff}{\r\n \"items\": \"int\",\r\n \"type\": \"array\"\r\n}\r\n" });
-    until("the follower knows its leader", s(30), || {
+    poll_until("the follower knows its leader", s(30), || {
         (registry.call("GET /subjects", "").status == 200).then_some(())
     });
     assert_eq!(register(&registry, "a", &plain), 1);
@@ -326,7 +326,7 @@ fn racing_registrations_get_different_ids_across_leader_kills() {
     let race = |racer: usize| {
         let register = |nth: usize| {
             let schema = avro_record_request(&format!("R{racer}_{nth}"), &[]);
-            let id = until("a registration", s(60), || {
+            let id = poll_until("a registration", s(60), || {
                 let try_node =
                     |it: &Curl| post(it, &format!("s{racer}-{nth}"), &schema).json()["id"].as_u64();
                 registries

@@ -1,5 +1,5 @@
-//! Tests statuses, results, cancellation and limits over HTTP, and input that other tools commonly
-//! send.
+//! Tests statuses, results, cancellation and limits over HTTP. Also tests input that other tools
+//! commonly send.
 
 use serde_json::{Value, json};
 

@@ -1,11 +1,12 @@
-//! Tests workflows through HTTP and the command line, and that they survive a backup and an export.
+//! Tests workflows through HTTP and the command line. Also tests that workflows survive a backup
+//! and an export.
 
 use quorate_client::{Run, RunError};
 use serde_json::{Value, json};
 
 use super::{admin_token, api_of, create_user_client, pluck, single_node, with_token};
 use crate::fixture;
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 const RUNS: &str = "/v1/workflows/checkout/runs";
 
@@ -175,7 +176,7 @@ fn the_command_line_says_what_holds_a_run_up() {
     let runtime = runtime();
     let _worker =
         runtime.block_on(async { fixture::checkout(&cluster.client(s(30))).worker().start() });
-    until("a waiting run", s(30), || {
+    poll_until("a waiting run", s(30), || {
         (show("first")["waiting_for"] == "event payment").then_some(())
     });
     assert_eq!(show("second")["behind"], Value::from("first"));

@@ -6,9 +6,9 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::pages::{bin, blocks, fenced};
+use crate::harness::pages::{command_blocks, create_bin_dir, fenced_blocks};
 use crate::harness::root;
-use crate::harness::{Cluster, Command, Running, ports, s, until};
+use crate::harness::{Cluster, Command, Running, poll_until, ports, s};
 
 /// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
 /// `tests/chaos/`, `tests/relays/`, the simulator's `explore.rs` or this file.
@@ -69,7 +69,7 @@ const MANUAL_COMMANDS: [(&str, &str); 5] = [
     ),
 ];
 
-fn page(name: &str) -> String {
+fn read_page(name: &str) -> String {
     fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
@@ -98,7 +98,7 @@ fn every_documented_command_has_a_test() {
         .iter()
         .filter(|name| !FULLY_TESTED_PAGES.contains(&name.as_str()))
     {
-        for block in fenced(&page(name))
+        for block in fenced_blocks(&read_page(name))
             .into_iter()
             .filter(|block| block.language == "sh")
         {
@@ -131,7 +131,7 @@ fn runbook_commands_parse() {
     let mut count = 0;
     for path in entries.map(|entry| entry.expect("an entry").path()) {
         let text = fs::read_to_string(&path).expect("a page");
-        let lines = fenced(&text)
+        let lines = fenced_blocks(&text)
             .into_iter()
             .filter(|block| block.language == "sh")
             .flat_map(|b| b.lines);
@@ -160,7 +160,7 @@ fn documented_partition_commands_create_a_queue_and_add_partitions() {
     cluster.json(&["queue", "create", "bills", "--order", "key"]);
     let blocks = ["docs/partitions.md", "docs/scaling.md"]
         .into_iter()
-        .flat_map(|name| fenced(&page(name)))
+        .flat_map(|name| fenced_blocks(&read_page(name)))
         .filter(|block| block.language == "sh");
     for line in blocks.flat_map(|block| block.lines) {
         let args: Vec<&str> = line.split(' ').skip(1).chain(["--timeout", "2m"]).collect();
@@ -180,7 +180,7 @@ fn documented_schema_commands_make_queues_validate() {
     let cluster = Cluster::start(1, &[]);
     cluster.json(&["queue", "create", "rides"]);
     let file = cluster.file("order.schema.json", r#"{"required": ["sku"]}"#);
-    let blocks = fenced(&page("docs/schemas.md")).into_iter();
+    let blocks = fenced_blocks(&read_page("docs/schemas.md")).into_iter();
     for line in blocks.flat_map(|block| block.lines) {
         let line = line.replace("order.schema.json", &file);
         let words = line.split_whitespace().take_while(|word| *word != "#");
@@ -339,7 +339,7 @@ fn documented_protocol_limits_match_the_code() {
         l::CONSUMER_LABEL_BYTES_MAX,
         "one row says both"
     );
-    let page = page("docs/protocol.md");
+    let page = read_page("docs/protocol.md");
     let wrong: Vec<&String> = rows
         .iter()
         .filter(|row| !page.contains(&format!("\n| {row}")))
@@ -352,16 +352,16 @@ fn documented_protocol_limits_match_the_code() {
 fn cli_docs_match_the_binary() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "orders"]).ok();
-    let text = page("docs/cli.md");
+    let text = read_page("docs/cli.md");
     let home = cluster.dir().join("home");
     fs::create_dir_all(&home).expect("a home");
-    let bin = bin(cluster.dir());
+    let bin = create_bin_dir(cluster.dir());
     let path = format!(
         "{}:{}",
         bin.display(),
         std::env::var("PATH").unwrap_or_default()
     );
-    let all = blocks(&text);
+    let all = command_blocks(&text);
     assert_eq!(all.len(), 1, "one block of commands");
     // Without `man`, generate the page but do not display it.
     let has_man = Command::of("sh", "", &["-c", "command -v man"]).run().code == 0;
@@ -387,7 +387,7 @@ fn cli_docs_match_the_binary() {
     );
 
     let block = |language: &str| {
-        let found = fenced(&text)
+        let found = fenced_blocks(&text)
             .into_iter()
             .find(|block| block.language == language);
         found.expect("the block").lines.join("\n")
@@ -409,13 +409,13 @@ fn cli_docs_match_the_binary() {
 #[test]
 fn documented_membership_commands_work() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
-    let bin = bin(scratch.path());
+    let bin = create_bin_dir(scratch.path());
     let path = format!(
         "{}:{}",
         bin.display(),
         std::env::var("PATH").unwrap_or_default()
     );
-    let commands: Vec<String> = blocks(&page("docs/members.md"))
+    let commands: Vec<String> = command_blocks(&read_page("docs/members.md"))
         .into_iter()
         .map(|b| b.commands)
         .collect();
@@ -465,13 +465,13 @@ fn documented_membership_commands_work() {
         .zip(lines)
         .map(|(node, line)| start(here(&line, node)))
         .collect();
-    until("three members", s(60), || (roles() == 3).then_some(()));
+    poll_until("three members", s(60), || (roles() == 3).then_some(()));
     let _fourth = start(here(joins, 4));
     let has_fourth = || {
         let status = Command::new(&endpoint, &["cluster", "status"]).run();
         status.stdout.contains("data nodes without replicas: n4")
     };
-    until("the fourth to be a data node", s(60), || {
+    poll_until("the fourth to be a data node", s(60), || {
         has_fourth().then_some(())
     });
     let run = |lines: &str| {
@@ -486,7 +486,7 @@ fn documented_membership_commands_work() {
         .run()
         .ok();
     assert!(left.stdout.contains("n4"), "{}", left.stdout);
-    until("the fourth to be gone", s(30), || {
+    poll_until("the fourth to be gone", s(30), || {
         (!has_fourth()).then_some(())
     });
     // Only the second node survives.
@@ -496,7 +496,7 @@ fn documented_membership_commands_work() {
         node.wait();
     });
     run(recovers);
-    until("the second to go on alone", s(30), || {
+    poll_until("the second to go on alone", s(30), || {
         (roles() == 1).then_some(())
     });
 }

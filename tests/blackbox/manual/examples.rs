@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use rusqlite::Connection;
 
-use crate::harness::pages::fenced;
+use crate::harness::pages::fenced_blocks;
 use crate::harness::root;
 use crate::harness::{Command, Dev, Postgres};
 
@@ -21,7 +21,7 @@ pub struct Example {
 }
 
 /// All examples, sorted by name.
-pub fn all() -> Vec<Example> {
+pub fn load_examples() -> Vec<Example> {
     let files = fs::read_dir(root().join("client/examples")).expect("a directory of examples");
     let mut paths: Vec<PathBuf> = files.map(|file| file.expect("an entry").path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "rs"));
@@ -43,7 +43,7 @@ pub fn all() -> Vec<Example> {
 
 /// The path of an example's binary, which is built first if necessary. Plain `cargo test` does not
 /// build the client's examples.
-pub fn built(name: &str) -> PathBuf {
+pub fn ensure_built(name: &str) -> PathBuf {
     up_to_date_binary(name).unwrap_or_else(|| {
         let profile = if cfg!(debug_assertions) {
             "test"
@@ -117,14 +117,14 @@ impl Example {
         let (_, after) = after.split_once("It prints:\n\n")?;
         let block = after
             .starts_with("```text\n")
-            .then(|| fenced(after).swap_remove(0))?;
+            .then(|| fenced_blocks(after).swap_remove(0))?;
         (!block.lines.is_empty()).then_some(block.lines)
     }
 }
 
 #[test]
 fn examples_are_short_and_document_their_output() {
-    let broken: Vec<String> = all()
+    let broken: Vec<String> = load_examples()
         .iter()
         .filter(|example| {
             example.source.lines().count() >= LINES_MAX || example.documented_output().is_none()
@@ -140,7 +140,7 @@ fn examples_are_short_and_document_their_output() {
 #[test]
 fn the_readme_names_every_example() {
     let readme = fs::read_to_string(root().join("client/examples/README.md")).expect("README.md");
-    let missing: Vec<String> = all()
+    let missing: Vec<String> = load_examples()
         .into_iter()
         .map(|example| example.name)
         .filter(|name| {
@@ -175,7 +175,7 @@ fn run_twice(examples: &[Example], database: Option<&str>) {
     for time in ["first", "second"] {
         for example in examples {
             let ran = Command::of(
-                &built(&example.name).to_string_lossy(),
+                &ensure_built(&example.name).to_string_lossy(),
                 &dev.endpoints,
                 database.as_slice(),
             )
@@ -194,7 +194,7 @@ fn run_twice(examples: &[Example], database: Option<&str>) {
 #[test]
 fn examples_print_their_documented_output_on_every_run() {
     run_twice(
-        &all()
+        &load_examples()
             .into_iter()
             .filter(|example| example.name != OUTBOX)
             .collect::<Vec<_>>(),
@@ -206,7 +206,7 @@ fn examples_print_their_documented_output_on_every_run() {
 #[ignore = "full tier: needs PostgreSQL"]
 fn outbox_example_prints_its_documented_output_on_every_run() {
     let database = Postgres::start();
-    let outbox = all()
+    let outbox = load_examples()
         .into_iter()
         .find(|example| example.name == OUTBOX)
         .expect("the example");
@@ -218,7 +218,7 @@ fn outbox_example_prints_its_documented_output_on_every_run() {
 /// write, and a later write by the former holder is rejected.
 #[test]
 fn fencing_token_rejects_a_late_database_write() {
-    let program = built("fencing");
+    let program = ensure_built("fencing");
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let file = scratch.path().join("accounts.db");
     let dev = Dev::start(1, &["--ephemeral"], scratch.path());

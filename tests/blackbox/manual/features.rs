@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::harness::Cluster;
-use crate::harness::pages::{bin, blocks};
+use crate::harness::pages::{command_blocks, create_bin_dir};
 use crate::harness::root;
 
 const PAGE: &str = "docs/features.md";
@@ -11,13 +11,13 @@ const PAGE: &str = "docs/features.md";
 #[test]
 fn feature_examples_print_their_documented_output() {
     let page = fs::read_to_string(root().join(PAGE)).expect(PAGE);
-    let blocks = blocks(&page);
+    let blocks = command_blocks(&page);
     assert!(
         blocks.len() >= 10 && blocks.iter().all(|block| !block.prints.is_empty()),
         "blocks that print"
     );
     let cluster = Cluster::start(3, &[]);
-    let bin = bin(cluster.dir());
+    let bin = create_bin_dir(cluster.dir());
     let wrong: Vec<String> = blocks
         .iter()
         .filter_map(|block| block.run(PAGE, &cluster.endpoints(), &bin))

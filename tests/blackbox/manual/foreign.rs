@@ -10,13 +10,13 @@ use quorate_client::{Peek, Start};
 use serde_json::{Value, json};
 
 use crate::harness::root;
-use crate::harness::{Cluster, Command, Running, python, runtime, s, until};
+use crate::harness::{Cluster, Command, Running, poll_until, python, runtime, s};
 
 /// The Python interpreter of a virtual environment with `requirements.txt` installed. It is created
 /// on first use.
 fn python_interpreter() -> PathBuf {
     static PYTHON: LazyLock<PathBuf> =
-        LazyLock::new(|| python::installed("tests/foreign/requirements.txt", "foreign-python"));
+        LazyLock::new(|| python::ensure_venv("tests/foreign/requirements.txt", "foreign-python"));
     PYTHON.clone()
 }
 
@@ -47,8 +47,8 @@ impl PythonClient {
 
     /// Waits for the client's JSON report of `step` and returns it.
     #[track_caller]
-    fn step(&mut self, step: &str) -> Value {
-        let report = until(&format!("the foreign client says {step:?}"), s(60), || {
+    fn await_report(&mut self, step: &str) -> Value {
+        let report = poll_until(&format!("the foreign client says {step:?}"), s(60), || {
             let ended = !self.running.is_running();
             let output = self.running.output();
             let whole = output.rsplit_once('\n').map_or("", |(lines, _)| lines);
@@ -84,7 +84,7 @@ fn stored_bodies(cluster: &Cluster, queue: &str) -> BTreeMap<u64, String> {
 }
 
 /// Parses the client's receipts into a map from sequence number to (position, is duplicate).
-fn receipts(report: &Value) -> BTreeMap<u64, (u64, bool)> {
+fn parse_receipts(report: &Value) -> BTreeMap<u64, (u64, bool)> {
     let receipts = report.as_object().expect("receipts").iter();
     let one = |(seq, receipt): (&String, &Value)| {
         let position = receipt[0].as_u64().expect("a position");
@@ -115,7 +115,7 @@ fn run_with_fault(fault: impl FnOnce(&mut Cluster, usize)) {
     let follower = cluster.follower();
     let mut foreign = PythonClient::start(&cluster.nodes()[follower].client_addr);
 
-    let found = foreign.step("found");
+    let found = foreign.await_report("found");
     assert_eq!(
         found["leader"],
         cluster.nodes()[follower].client_addr,
@@ -136,27 +136,27 @@ fn run_with_fault(fault: impl FnOnce(&mut Cluster, usize)) {
         json!([true, true, true, true, true, false])
     );
 
-    let once = foreign.step("once");
+    let once = foreign.await_report("once");
     assert_eq!(
-        receipts(&once["first"]),
+        parse_receipts(&once["first"]),
         [(1, (1, false)), (2, (2, false))].into()
     );
     let fresh = (3..=5).map(|seq| (seq, (seq, false)));
     let repeated = [(1, (1, true)), (2, (2, true))];
     assert_eq!(
-        receipts(&once["receipts"]),
+        parse_receipts(&once["receipts"]),
         repeated.into_iter().chain(fresh).collect()
     );
     assert_eq!(once["refused"], "UNKNOWN_QUEUE");
-    let resumed = foreign.step("resumed");
+    let resumed = foreign.await_report("resumed");
     assert_eq!(resumed["last_seq"], 5, "what was refused used up no number");
     assert_eq!(
-        receipts(&resumed["receipts"]),
+        parse_receipts(&resumed["receipts"]),
         [(6, (6, false))].into(),
         "another holder goes on behind it"
     );
-    assert_eq!(foreign.step("fenced")["reason"], "PRODUCER_FENCED");
-    let known = foreign.step("outlived")["known"].as_u64();
+    assert_eq!(foreign.await_report("fenced")["reason"], "PRODUCER_FENCED");
+    let known = foreign.await_report("outlived")["known"].as_u64();
     assert!(
         (1..60).contains(&known.expect("a number")),
         "it was killed in the middle: {known:?}"
@@ -169,12 +169,12 @@ fn run_with_fault(fault: impl FnOnce(&mut Cluster, usize)) {
             .collect::<Vec<_>>(),
         "each once"
     );
-    check_basic_operations(&foreign.step("verbs"), &cluster);
-    check_transact(&foreign.step("transact"), &cluster);
+    check_basic_operations(&foreign.await_report("verbs"), &cluster);
+    check_transact(&foreign.await_report("transact"), &cluster);
 
-    foreign.step("working");
+    foreign.await_report("working");
     fault(&mut cluster, leader);
-    let done = foreign.step("done");
+    let done = foreign.await_report("done");
     foreign.running.wait().ok();
     if cluster.node(leader).is_running() {
         cluster.node(leader).thaw();
@@ -254,7 +254,7 @@ fn check_stream(done: &Value, cluster: &Cluster) {
         done["attached_again"].as_u64() > Some(0),
         "the consumer lost its leader"
     );
-    let receipts = receipts(&done["receipts"]);
+    let receipts = parse_receipts(&done["receipts"]);
     assert!(
         receipts.keys().copied().eq(1..=sent),
         "each message has a receipt"

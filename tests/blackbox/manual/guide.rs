@@ -4,9 +4,9 @@
 use std::fs;
 
 use crate::harness::Dev;
-use crate::harness::pages::{Block, Fenced, bin, blocks, fenced};
+use crate::harness::pages::{Block, Fenced, command_blocks, create_bin_dir, fenced_blocks};
 use crate::harness::root;
-use crate::manual::examples::{Example, all, built};
+use crate::manual::examples::{Example, ensure_built, load_examples};
 
 const PAGE: &str = "docs/guide.md";
 /// Pages whose commands share one cluster.
@@ -31,20 +31,20 @@ fn guide_page() -> String {
 
 #[test]
 fn the_guide_runs_as_written() {
-    let mut blocks = blocks(&guide_page());
+    let mut blocks = command_blocks(&guide_page());
     assert_eq!(
         blocks.remove(0).commands,
         START_COMMANDS,
         "the first commands start the cluster"
     );
     assert!(blocks.len() >= 8, "{} blocks of commands", blocks.len());
-    run(vec![(PAGE, blocks)]);
+    run_pages(vec![(PAGE, blocks)]);
 }
 
 /// The pages run in sequence on one cluster, as they would for a reader who leaves it running.
 #[test]
 fn recipes_and_migration_guides_run_as_written() {
-    let pages = OTHER_PAGES.map(|name| (name, blocks(&read(name))));
+    let pages = OTHER_PAGES.map(|name| (name, command_blocks(&read(name))));
     for (name, blocks) in &pages {
         assert!(
             blocks.len() >= 3,
@@ -52,12 +52,12 @@ fn recipes_and_migration_guides_run_as_written() {
             blocks.len()
         );
     }
-    run(pages.into());
+    run_pages(pages.into());
 }
 
 /// Runs the pages' commands with two changes: `dev` is ephemeral and uses free ports, and the
 /// examples are prebuilt.
-fn run(mut pages: Vec<(&str, Vec<Block>)>) {
+fn run_pages(mut pages: Vec<(&str, Vec<Block>)>) {
     for block in pages.iter_mut().flat_map(|(_, blocks)| blocks) {
         for call in block
             .commands
@@ -65,7 +65,7 @@ fn run(mut pages: Vec<(&str, Vec<Block>)>) {
             .lines()
             .filter(|line| line.starts_with(EXAMPLE_PREFIX))
         {
-            let program = built(call.trim_start_matches(EXAMPLE_PREFIX));
+            let program = ensure_built(call.trim_start_matches(EXAMPLE_PREFIX));
             block.commands = block
                 .commands
                 .replace(call, &format!("'{}'", program.display()));
@@ -78,7 +78,7 @@ fn run(mut pages: Vec<(&str, Vec<Block>)>) {
     }
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
-    let bin = bin(scratch.path());
+    let bin = create_bin_dir(scratch.path());
     let blocks = pages
         .iter()
         .flat_map(|(name, blocks)| blocks.iter().map(move |block| (name, block)));
@@ -89,7 +89,7 @@ fn run(mut pages: Vec<(&str, Vec<Block>)>) {
 }
 
 /// The trimmed, non-empty lines of `text`.
-fn lines(text: &str) -> Vec<&str> {
+fn trimmed_lines(text: &str) -> Vec<&str> {
     text.lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())
@@ -100,16 +100,16 @@ fn lines(text: &str) -> Vec<&str> {
 fn rust_snippets_in_the_docs_match_the_examples() {
     let of_testing = "node/testing/tests/suite/reservation.rs";
     let source = fs::read_to_string(root().join(of_testing)).expect(of_testing);
-    let mut examples = all();
+    let mut examples = load_examples();
     examples.push(Example {
         name: of_testing.into(),
         source,
     });
     let is_there = |block: &Fenced| {
         let text = block.lines.join("\n");
-        let wanted = lines(&text);
+        let wanted = trimmed_lines(&text);
         let has = |source: &str| {
-            lines(source)
+            trimmed_lines(source)
                 .windows(wanted.len())
                 .any(|some| some == wanted)
         };
@@ -118,7 +118,7 @@ fn rust_snippets_in_the_docs_match_the_examples() {
     let others = OTHER_PAGES.map(|name| (name, 1));
     let own = [(PAGE, 8), ("docs/testing.md", 2)];
     for (name, blocks) in own.into_iter().chain(others) {
-        let rust: Vec<Fenced> = fenced(&read(name))
+        let rust: Vec<Fenced> = fenced_blocks(&read(name))
             .into_iter()
             .filter(|block| block.language == "rust")
             .collect();
@@ -140,12 +140,12 @@ fn rust_snippets_in_the_docs_match_the_examples() {
     }
 }
 
-/// No test would check a code block in an unknown language.
+/// The tests select code blocks by language, so a block in an unknown language would go unchecked.
 #[test]
 fn every_code_block_in_the_docs_is_tagged_with_a_known_language() {
     let kinds = ["rust", "sh", "text", "toml"];
     for name in OTHER_PAGES.into_iter().chain([PAGE]) {
-        let strange: Vec<usize> = fenced(&read(name))
+        let strange: Vec<usize> = fenced_blocks(&read(name))
             .iter()
             .filter(|block| !kinds.contains(&block.language.as_str()))
             .map(|block| block.line)
@@ -162,7 +162,7 @@ fn cargo_toml_in_the_guide_matches_the_workspace_dependency_versions() {
     let text = fs::read_to_string(root().join("Cargo.toml")).expect("the root's Cargo.toml");
     let ours: toml::Table = text.parse().expect("a manifest");
     let ours = &ours["workspace"]["dependencies"];
-    let blocks = fenced(&guide_page());
+    let blocks = fenced_blocks(&guide_page());
     let block = blocks
         .iter()
         .find(|block| block.language == "toml")

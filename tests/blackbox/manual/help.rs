@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::fixture;
 use crate::harness::ports::free_addr;
 use crate::harness::{
-    Cluster, Command, Page, Postgres, QUORATE, Running, pages, ports, runtime, s, until,
+    Cluster, Command, Page, Postgres, QUORATE, Running, pages, poll_until, ports, runtime, s,
 };
 use crate::shards::with_shard_on;
 
@@ -175,7 +175,7 @@ fn cluster_with_open_kafka_transaction() -> Cluster {
     input
         .write_all("invoice\n".repeat(1000).as_bytes())
         .expect("a running producer");
-    until("an open transaction", s(60), || {
+    poll_until("an open transaction", s(60), || {
         let listed = cluster.quorate(&["transactions"]).stdout;
         listed.contains("billing-1").then_some(())
     });
@@ -262,7 +262,7 @@ impl Sandbox {
             // Retry, because the command is rejected until the cluster has noticed that the shard
             // is lost.
             for example in page.examples() {
-                until(&example, s(60), || self.run_example(&example).ok());
+                poll_until(&example, s(60), || self.run_example(&example).ok());
             }
             return Vec::new();
         }
@@ -274,7 +274,7 @@ impl Sandbox {
             .any(|example| example.starts_with("quorate queue create"));
         let held = runtime.block_on(async {
             if empty {
-                fixture::clear(&client).await;
+                fixture::delete_all_data(&client).await;
                 return None;
             }
             fixture::reset(&client).await;
@@ -309,7 +309,7 @@ impl Sandbox {
                 .expect("a policy");
         }
         if page.name() == "quorate cluster convert" {
-            crate::storage::convert::unpack("stopped", &self.dir);
+            crate::storage::convert::unpack_old_cluster("stopped", &self.dir);
         }
         if is_about_users(&page.name()) {
             runtime.block_on(fixture::create_users(
@@ -406,7 +406,7 @@ impl Sandbox {
 /// or has been quiet for a while.
 fn interrupt_after_output(running: &Running, serves: bool) {
     let mut polls = 0;
-    until("something to interrupt", s(60), || {
+    poll_until("something to interrupt", s(60), || {
         polls += 1;
         let output = running.output();
         let ready = if serves {

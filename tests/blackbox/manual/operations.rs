@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-use crate::harness::pages::{bin, fenced};
+use crate::harness::pages::{create_bin_dir, fenced_blocks};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, S3, s};
 
@@ -19,7 +19,7 @@ fn commands_and_files_in_the_operations_docs_work() {
         .expect("a link");
     let path = format!(
         "{}:{}",
-        bin(cluster.dir()).display(),
+        create_bin_dir(cluster.dir()).display(),
         std::env::var("PATH").unwrap_or_default()
     );
     let env = [s3.env(), vec![("PATH".into(), path)]].concat();
@@ -31,7 +31,7 @@ fn commands_and_files_in_the_operations_docs_work() {
         .collect();
     pages.sort();
     assert!(pages.len() > 5);
-    for block in pages.iter().flat_map(|page| fenced(page)) {
+    for block in pages.iter().flat_map(|page| fenced_blocks(page)) {
         let text = block.lines.join("\n");
         let script = match block.language.as_str() {
             "sh" => text,
@@ -47,7 +47,7 @@ fn commands_and_files_in_the_operations_docs_work() {
         };
         let needs_a_stop = script.contains("./stopped");
         if needs_a_stop {
-            cluster.converge();
+            cluster.await_convergence();
             cluster.node(2).stop();
         }
         let shell = Command::of("sh", &cluster.endpoints(), &["-e", "-c", &script])
@@ -60,7 +60,7 @@ fn commands_and_files_in_the_operations_docs_work() {
             .ok();
         if needs_a_stop {
             cluster.restart(2);
-            cluster.converge();
+            cluster.await_convergence();
         }
     }
 }

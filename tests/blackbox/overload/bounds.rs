@@ -20,7 +20,7 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::{Service as _, ServiceExt as _};
 
-use crate::harness::{Cluster, QUORATE, runtime, s, until};
+use crate::harness::{Cluster, QUORATE, poll_until, runtime, s};
 
 pub const MIB: u64 = 1024 * 1024;
 const BODY: usize = 16 * 1024;
@@ -106,7 +106,7 @@ impl Drop for StalledReceiver {
 
 /// Waits until delivery of the backlog has begun.
 fn until_delivery_starts(cluster: &Cluster, queue: &str) {
-    until("the first to be handed out", s(30), || {
+    poll_until("the first to be handed out", s(30), || {
         (cluster.stat(queue, "ready") < BACKLOG / BODY as u64).then_some(())
     });
 }
@@ -114,7 +114,7 @@ fn until_delivery_starts(cluster: &Cluster, queue: &str) {
 /// Waits until `figure` has not changed for a second.
 fn until_stable(what: &str, figure: impl Fn() -> u64) {
     let mut last = (figure(), 0);
-    until(what, s(60), || {
+    poll_until(what, s(60), || {
         thread::sleep(Duration::from_millis(100));
         let now = figure();
         last = if now == last.0 {
@@ -217,8 +217,8 @@ const LARGE: usize = 8 * MIB as usize;
 /// Enough readers to request four times the budget for large responses.
 const READERS: usize = 48;
 
-/// Starts a node with one large message. Also returns its memory use, a client, and a request that
-/// follows the queue.
+/// Starts a node with one large message. Returns the cluster, the node's memory use, a client, and
+/// a read request that follows the queue.
 fn start_with_one_large_message(
     runtime: &Runtime,
     compression: Compression,
@@ -290,7 +290,7 @@ fn unread_last_responses_count_against_the_send_budget() {
         count: 1,
         ..Default::default()
     };
-    let refused = until("a full budget", s(20), || {
+    let refused = poll_until("a full budget", s(20), || {
         runtime.block_on(queues.peek(peek.clone())).err()
     });
     assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}");

@@ -9,11 +9,11 @@ use tonic::transport::{Channel, Endpoint};
 use tower::{Service as _, ServiceExt as _};
 
 use crate::harness::wire::request;
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 use crate::overload::bounds::{MIB, anonymous_memory};
 
-/// Partial requests may use 128 MiB. The rest allows for unread connection buffers and other
-/// overhead.
+/// The memory bound for a node that holds half-sent requests. Those may use 128 MiB, and the rest
+/// allows for unread connection buffers and other overhead.
 const HALF_SENT_BOUND: u64 = 200 * MIB;
 /// The size of a large request whose last byte is never sent.
 pub const LARGE_REQUEST_BYTES: usize = 16 * 1024 * 1024;
@@ -59,7 +59,7 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
         let began = std::time::Instant::now();
         // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are
         // served meanwhile.
-        until("half of the calls to be rejected", s(60), || {
+        poll_until("half of the calls to be rejected", s(60), || {
             peak = peak.max(anonymous_memory(node).saturating_sub(before));
             cluster.quorate(&["publish", "q", "small"]).ok();
             let rejected = calls.iter().filter(|call| call.is_finished()).count();
@@ -84,7 +84,7 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
         }
         assert!((30..60).contains(&refused), "{refused} were refused");
     });
-    until("the memory to be free again", s(20), || {
+    poll_until("the memory to be free again", s(20), || {
         cluster.quorate(&["publish", "q", "small"]).ok();
         (anonymous_memory(node).saturating_sub(before) < HALF_SENT_BOUND / 2).then_some(())
     });
@@ -105,7 +105,7 @@ fn silent_connections_are_closed_and_do_not_lock_out_clients() {
             .expect("the process is there")
             .count()
     };
-    until("what is too much to be closed", s(30), || {
+    poll_until("what is too much to be closed", s(30), || {
         (descriptors() < 150).then_some(())
     });
     cluster.quorate(&["publish", "q", "1"]).ok();

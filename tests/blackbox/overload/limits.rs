@@ -18,11 +18,11 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request};
 use tonic_types::StatusExt as _;
 
-use crate::harness::{Cluster, ports, runtime, s, until};
+use crate::harness::{Cluster, poll_until, ports, runtime, s};
 
 const MIB: u64 = 1024 * 1024;
 
-pub(super) async fn channel(address: &str) -> Channel {
+pub(super) async fn connect_channel(address: &str) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
     endpoint.connect().await.expect("a connection")
 }
@@ -80,7 +80,7 @@ fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
         .collect();
     let mut before: Vec<u64> = Vec::new();
     // The first flush preallocates file space, so wait for the sizes to settle.
-    until("the files are as long as they are at rest", s(60), || {
+    poll_until("the files are as long as they are at rest", s(60), || {
         std::thread::sleep(s(3));
         let now: Vec<u64> = dirs.iter().map(|dir| disk_usage(dir)).collect();
         (std::mem::replace(&mut before, now.clone()) == now).then_some(())
@@ -116,7 +116,7 @@ async fn publish_to_full_queue(address: &str, times: u64, batches: u64) -> (u64,
     };
     requests.send(first).await.expect("the stream is open");
     let stream = tokio_stream::wrappers::ReceiverStream::new(stream);
-    let mut answers = ProducerClient::new(channel(address).await)
+    let mut answers = ProducerClient::new(connect_channel(address).await)
         .publish(stream)
         .await
         .expect("a stream")
@@ -181,7 +181,7 @@ fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() 
         settle: vec![(); 8_400_000],
     };
     runtime().block_on(async {
-        let channel = channel(&address).await;
+        let channel = connect_channel(&address).await;
         for _ in 0..4 {
             let mut grpc = tonic::client::Grpc::new(channel.clone());
             grpc.ready().await.expect("a connection");
@@ -224,7 +224,7 @@ fn invalid_requests_never_reach_the_log() {
     let last = cluster.replica(cluster.leader()).last;
     runtime().block_on(async {
         for node in cluster.nodes() {
-            let channel = channel(&node.client_addr).await;
+            let channel = connect_channel(&node.client_addr).await;
             let create = wire::CreateQueueRequest {
                 name: "x".repeat(20_000),
                 ..Default::default()

@@ -10,8 +10,8 @@ use quorate_proto::v1::producer_client::ProducerClient;
 use quorate_proto::v1::publish_request::Request as Req;
 use tonic::{Request, Streaming};
 
-use super::limits::channel;
-use crate::harness::{Cluster, runtime, s, until};
+use super::limits::connect_channel;
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// Opens a session that sends the batches and then stays open.
 async fn publish(
@@ -32,7 +32,7 @@ async fn publish(
         let bearer = format!("Bearer {token}").parse().expect("a header");
         request.metadata_mut().insert("authorization", bearer);
     }
-    let mut client = ProducerClient::new(channel(&cluster.nodes()[0].client_addr).await);
+    let mut client = ProducerClient::new(connect_channel(&cluster.nodes()[0].client_addr).await);
     client.publish(request).await.expect("opened").into_inner()
 }
 
@@ -89,7 +89,7 @@ fn a_stream_that_waits_for_the_rate_limit_ends_when_its_client_leaves() {
         }
         answers
     });
-    until("the stream is counted", s(30), || has_streams(1));
+    poll_until("the stream is counted", s(30), || has_streams(1));
     drop((answers, client));
-    until("the stream has ended", s(30), || has_streams(0));
+    poll_until("the stream has ended", s(30), || has_streams(0));
 }

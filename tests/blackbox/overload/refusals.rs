@@ -16,7 +16,7 @@ use tonic::Streaming;
 
 use crate::harness::{Cluster, runtime, s};
 use crate::security::rpc_permissions::calls;
-use crate::security::users::code;
+use crate::security::users::call_for_status_code;
 
 const MIB: usize = 1024 * 1024;
 
@@ -447,7 +447,7 @@ fn connection_failure_exits_with_code_4() {
     assert_eq!(cluster.stat("q", "length"), 1);
 }
 
-/// The client crate rejects these before it sends anything.
+/// The client crate rejects an invalid configuration before it sends anything.
 #[test]
 fn invalid_client_configuration_is_rejected() {
     let builder = quorate_client::Client::builder();
@@ -466,7 +466,8 @@ fn client_rejects_a_queue_copy_with_identical_source_and_target_or_a_zero_rate()
     }
 }
 
-/// An undecodable request is the caller's error. With `INTERNAL`, clients would retry it forever.
+/// An undecodable request is the caller's error. If the server answered `INTERNAL`, clients would
+/// retry the request forever.
 #[test]
 fn every_rpc_rejects_an_undecodable_request_with_invalid_argument() {
     let cluster = Cluster::start(1, &[]);
@@ -476,7 +477,7 @@ fn every_rpc_rejects_an_undecodable_request_with_invalid_argument() {
             // Append a field whose length exceeds the remaining bytes.
             let torn = [&request[..], &b"\x0a\x7f"[..]].concat();
             assert_eq!(
-                code(&endpoint, call, &torn, None).await,
+                call_for_status_code(&endpoint, call, &torn, None).await,
                 tonic::Code::InvalidArgument,
                 "{call}"
             );
@@ -490,7 +491,7 @@ fn every_rpc_rejects_an_undecodable_request_with_invalid_argument() {
         ] {
             let no_text = b"\x0a\x01\xff";
             assert_eq!(
-                code(&endpoint, call, no_text, None).await,
+                call_for_status_code(&endpoint, call, no_text, None).await,
                 tonic::Code::InvalidArgument,
                 "{call}"
             );

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::harness::{Cluster, Command, s, until};
+use crate::harness::{Cluster, Command, poll_until, s};
 
 /// Waits until every node reports the current client address of every member.
 fn until_addresses_propagate(cluster: &Cluster) {
@@ -29,7 +29,7 @@ fn until_addresses_propagate(cluster: &Cluster) {
         .collect();
     for node in cluster.nodes() {
         let asked = format!("http://{}", node.client_addr);
-        until(&format!("{} to know {now:?}", node.name), s(30), || {
+        poll_until(&format!("{} to know {now:?}", node.name), s(30), || {
             (places(&asked, "client_addr") == now).then_some(())
         });
     }
@@ -47,7 +47,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
     cluster.node(moved).relocate();
     cluster.restart(moved);
     until_addresses_propagate(&cluster);
-    cluster.converge();
+    cluster.await_convergence();
     cluster.quorate(&["publish", "q", "two"]).ok();
 
     // All nodes move at once, so every stored address is stale. One seed is enough to find the
@@ -62,7 +62,7 @@ fn members_change_address_one_by_one_and_all_at_once() {
     (0..3).for_each(|node| cluster.node(node).wait_ready());
     until_addresses_propagate(&cluster);
     cluster.quorate(&["publish", "q", "three"]).ok();
-    cluster.converge();
+    cluster.await_convergence();
 
     // The new addresses are now stored in the membership, so no flags are needed.
     cluster.kill_all();
@@ -91,7 +91,7 @@ fn new_client_address_is_advertised_after_restart() {
     cluster.node(node).set_flags(flags);
     assert_eq!(cluster.node(node).stop(), 0);
     cluster.restart(node);
-    until("the new address", s(30), || {
+    poll_until("the new address", s(30), || {
         let status = cluster.quorate(&["cluster", "status", "-o", "json"]).ok();
         status
             .lines()

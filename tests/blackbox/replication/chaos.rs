@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::harness::network::{self, CLIENTS, Link, Network};
-use crate::harness::{Cluster, Load, Node, QUORATE, SmallVolume, s, until};
+use crate::harness::{Cluster, Load, Node, QUORATE, SmallVolume, poll_until, s};
 
 /// How long a pause, a full disk or a bad link lasts. It exceeds both an election and a lease.
 const FAULT_DURATION: Duration = s(4);
@@ -48,7 +48,7 @@ fn run_faults(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
                 .map(|one| one.applied)
                 .max()
                 .unwrap_or(0);
-            until(
+            poll_until(
                 &format!("all nodes after {}", faults[kind].0),
                 s(90),
                 || {
@@ -153,9 +153,9 @@ fn guarantees_hold_under_network_faults() {
         cluster.start_all();
         let load = Load::start(&cluster, &cluster.endpoints());
         let during = |time, link, is_chosen: &dyn Fn(usize, usize) -> bool| {
-            network.set(link, is_chosen);
+            network.set_links(link, is_chosen);
             sleep(time);
-            network.set(link, |_, _| false);
+            network.set_links(link, |_, _| false);
         };
         let losing = |loss_percent| Link {
             loss_percent,

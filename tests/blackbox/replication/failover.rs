@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::harness::{Cluster, Node, runtime, s};
 
-/// Guarantee P8, for a producer session opened before the failure. The simulator's `failover` drill
-/// bounds the time.
+/// Guarantee P8: a producer session that was opened before the failure keeps working. The
+/// simulator's `failover` drill checks how long the failover takes.
 #[test]
 fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
     let mut cluster = Cluster::start(3, &[]);
@@ -34,7 +34,7 @@ fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
             "a follower notices the refused connection"
         );
         cluster.restart(dead);
-        cluster.converge();
+        cluster.await_convergence();
 
         let silent = cluster.leader();
         cluster.node(silent).freeze();
@@ -45,7 +45,7 @@ fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
         cluster.node(silent).thaw();
         producer.close().await.expect("an orderly end");
     });
-    cluster.converge();
+    cluster.await_convergence();
     assert_eq!(cluster.stat("q", "length"), 3);
 }
 
@@ -67,7 +67,7 @@ fn a_deposed_leader_serves_no_stale_stats() {
             round,
             "round {round}"
         );
-        cluster.converge();
+        cluster.await_convergence();
     }
 }
 
@@ -155,7 +155,7 @@ fn consumer_acks_survive_killing_all_nodes() {
         cluster.kill_all();
         (0..3).for_each(|index| cluster.node(index).start());
         (0..3).for_each(|index| cluster.node(index).wait_ready());
-        cluster.converge();
+        cluster.await_convergence();
     }
     assert!(
         received == text,
@@ -201,5 +201,5 @@ fn producer_sees_no_error_during_failovers() {
         producer.close().await.expect("an orderly end");
     });
     assert_eq!(cluster.stat("q", "length"), 192);
-    cluster.converge();
+    cluster.await_convergence();
 }

@@ -19,9 +19,9 @@ use tokio_stream::StreamExt as _;
 use tonic::{Status, Streaming};
 use tonic_types::StatusExt as _;
 
-use crate::harness::{Cluster, Node, runtime, s, until};
+use crate::harness::{Cluster, Node, poll_until, runtime, s};
 
-fn metric(node: &Node, series: &str) -> u64 {
+fn read_metric(node: &Node, series: &str) -> u64 {
     let page = node.get("/metrics").1;
     let value = page
         .lines()
@@ -30,7 +30,7 @@ fn metric(node: &Node, series: &str) -> u64 {
 }
 
 fn forwarded_call_count(node: &Node) -> u64 {
-    metric(node, "quorate_forwarded_calls_total")
+    read_metric(node, "quorate_forwarded_calls_total")
 }
 
 fn endpoint(node: &Node) -> String {
@@ -43,7 +43,7 @@ fn reason(status: &Status) -> String {
         .map_or_else(|| status.to_string(), |info| info.reason)
 }
 
-/// A connector that can reach only one port until its flag is set.
+/// A connector that can reach only the given port. Once its flag is set, it can reach every port.
 struct Tunnel(u16, Arc<AtomicBool>);
 
 impl Connector for Tunnel {
@@ -183,13 +183,14 @@ fn leader_notices_when_a_forwarded_client_disconnects() {
     cluster.quorate(&["publish", "q", "hello"]).ok();
     let leader = &cluster.nodes()[cluster.leader()];
     let follower = &cluster.nodes()[cluster.follower()];
-    let has =
-        |count| (metric(leader, r#"quorate_connections{port="clients"}"#) == count).then_some(());
+    let has = |count| {
+        (read_metric(leader, r#"quorate_connections{port="clients"}"#) == count).then_some(())
+    };
     let runtime = runtime();
     let events = runtime.block_on(attach_raw_consumer(follower));
-    until("one connection", s(30), || has(1));
+    poll_until("one connection", s(30), || has(1));
     drop((events, runtime));
-    until("no connection", s(30), || has(0));
+    poll_until("no connection", s(30), || has(0));
 }
 
 #[test]
@@ -231,7 +232,7 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
         }
     });
     cluster.restart(leader);
-    cluster.converge();
+    cluster.await_convergence();
     cluster
         .quorate(&["cluster", "transfer-leader", &cluster.nodes()[leader].name])
         .ok();
@@ -244,7 +245,7 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
     };
     assert!(is_forwarded());
     is_open.store(true, Ordering::Relaxed);
-    until("the client goes straight to the leader", s(30), || {
+    poll_until("the client goes straight to the leader", s(30), || {
         (!is_forwarded()).then_some(())
     });
 }

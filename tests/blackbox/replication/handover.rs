@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quorate_client::Client;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 use crate::replication::forwarding::client_via;
 
 /// Keeps a settle request in flight at all times. Returns only by panicking.
@@ -47,7 +47,7 @@ fn consumers_keep_settling_messages_across_node_restarts_and_leadership_transfer
     }
     let mut wait_for_progress = |cluster: &Cluster| {
         let from = settled.load(Ordering::Relaxed);
-        until("further settles", s(60), || {
+        poll_until("further settles", s(60), || {
             assert!(consumers.try_join_next().is_none(), "a consumer failed");
             (settled.load(Ordering::Relaxed) > from + 500 && cluster.stat("q", "consumers") == 9)
                 .then_some(())

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// The checks that `/readyz` reports as failing.
 fn failing_readiness_checks(cluster: &Cluster, index: usize) -> Vec<String> {
@@ -18,7 +18,7 @@ fn failing_readiness_checks(cluster: &Cluster, index: usize) -> Vec<String> {
 }
 
 fn until_ready(cluster: &Cluster, index: usize) {
-    until("the node to be ready", s(20), || {
+    poll_until("the node to be ready", s(20), || {
         failing_readiness_checks(cluster, index)
             .is_empty()
             .then_some(())
@@ -61,7 +61,7 @@ fn drained_node_leads_only_if_no_other_node_can() {
     cluster.kill(leader);
     assert_ne!(cluster.leader(), drained, "the third one leads");
     cluster.restart(leader);
-    cluster.converge();
+    cluster.await_convergence();
 
     for node in 0..3 {
         let name = cluster.nodes()[node].name.clone();
@@ -93,7 +93,7 @@ fn node_without_a_majority_is_live_but_not_ready() {
     critical.fails(1, &["2 of 3 voters reachable", "failure tolerance 0"]);
     cluster.quorate(&["health"]).ok();
     cluster.node(others[1]).freeze();
-    until("the last one to be unready", s(30), || {
+    poll_until("the last one to be unready", s(30), || {
         (!failing_readiness_checks(&cluster, left).is_empty()).then_some(())
     });
     assert_eq!(cluster.nodes()[left].get("/livez").0, 200);
@@ -117,7 +117,7 @@ fn node_without_a_majority_is_live_but_not_ready() {
     }
     for check in ["ready", "disk", "clock", "lag", "parked"] {
         // Poll, because a node that was just resumed may still start an election.
-        until(check, s(30), || {
+        poll_until(check, s(30), || {
             (cluster.quorate(&["health", "--check", check]).code == 0).then_some(())
         });
     }
@@ -204,7 +204,7 @@ fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals()
             .filter(|replica| replica.role != "learner")
             .count()
     };
-    until("five voters", s(30), || (voters() == 5).then_some(()));
+    poll_until("five voters", s(30), || (voters() == 5).then_some(()));
     let seen = cluster
         .quorate(&["cluster", "status", "-o", "json"])
         .ok()
@@ -244,7 +244,7 @@ fn log_level_can_change_at_runtime() {
     cluster.restart(0);
     cluster.file("quorate.toml", "log = \"info\"\n");
     cluster.node(0).send_sighup();
-    let output = until("a word on the new levels", s(10), || {
+    let output = poll_until("a word on the new levels", s(10), || {
         let output = cluster.nodes()[0].log_tail();
         output.contains("SIGHUP").then_some(output)
     });

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_client::Error;
 use serde_json::json;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// Guarantee P14: a command recovers the cluster, the possible data loss is reported, and new
 /// members can join.
@@ -15,7 +15,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
-    cluster.converge();
+    cluster.await_convergence();
     let left = cluster.follower();
     let lost: Vec<usize> = (0..3).filter(|index| *index != left).collect();
     let name = cluster.nodes()[left].name.clone();
@@ -70,7 +70,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
             .expect("the directory is emptied");
         cluster.restart(index);
     }
-    until("three members with a vote", s(30), || {
+    poll_until("three members with a vote", s(30), || {
         let status = cluster.status();
         (status.len() == 3 && status.iter().all(|replica| replica.role != "learner")).then_some(())
     });
@@ -78,7 +78,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
         .quorate(&["receive", "q", "--count", "2", "--body"])
         .ok();
     assert_eq!(received.stdout, "one\ntwo\n");
-    cluster.converge();
+    cluster.await_convergence();
 }
 
 /// Guarantee P14: a producer must learn that its confirmed messages were lost.
@@ -97,7 +97,7 @@ fn producer_gets_an_error_when_forced_recovery_loses_its_confirmed_messages() {
         let publish =
             async |body: &'static str| producer.send(Bytes::from(body)).await.expect("room").await;
         publish("kept").await.expect("a receipt");
-        cluster.converge();
+        cluster.await_convergence();
         let left = cluster.follower();
         cluster.kill(left);
         for _ in 0..3 {
@@ -114,7 +114,7 @@ fn producer_gets_an_error_when_forced_recovery_loses_its_confirmed_messages() {
                 .code
                 == 0
         };
-        until("one goes on", s(20), || recover().then_some(()));
+        poll_until("one goes on", s(20), || recover().then_some(()));
         let refused = publish("not stored")
             .await
             .expect_err("the session has lost messages");

@@ -1,6 +1,6 @@
 //! Tests adding and removing members of a running cluster.
 
-use crate::harness::{Cluster, Node, s, until};
+use crate::harness::{Cluster, Node, poll_until, s};
 
 fn member_ids(cluster: &Cluster) -> Vec<(String, u64)> {
     let mut ids: Vec<_> = cluster
@@ -17,7 +17,7 @@ fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
         .iter()
         .map(|(name, id)| ((*name).to_owned(), *id))
         .collect();
-    until(
+    poll_until(
         &format!("the members {expected:?}, all with a vote"),
         s(30),
         || {
@@ -62,7 +62,7 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
         .fails(1, &["UNKNOWN_MEMBER", &gone]);
     let removed = cluster.forget(leader);
     cluster.quorate(&["publish", "q", "two"]).ok();
-    cluster.converge();
+    cluster.await_convergence();
 
     // With its old data, the node is rejected again after a restart.
     let mut removed = removed;
@@ -74,12 +74,12 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     let back = cluster.add(&gone);
     std::fs::remove_dir_all(&cluster.nodes()[back].data_dir).expect("the directory is emptied");
     cluster.restart(back);
-    until("a new id for an old name", s(30), || {
+    poll_until("a new id for an old name", s(30), || {
         member_ids(&cluster)
             .contains(&(gone.clone(), 5))
             .then_some(())
     });
-    cluster.converge();
+    cluster.await_convergence();
     let received = cluster
         .quorate(&["receive", "q", "--count", "2", "--body"])
         .ok();
@@ -158,7 +158,7 @@ fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     cluster.restart(fourth);
     until_members(&cluster, &[("n1", 1), ("n2", 2), ("n3", 3), ("n4", 4)]);
     let ready = |cluster: &Cluster| cluster.nodes()[fourth].get("/readyz").0 == 200;
-    until("the new member to be ready", s(30), || {
+    poll_until("the new member to be ready", s(30), || {
         ready(&cluster).then_some(())
     });
     cluster.quorate(&["cluster", "remove", "n4"]).ok();
@@ -174,5 +174,5 @@ fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     ended.fails(1, &["was removed from the cluster", "restart the node"]);
     cluster.restart(fourth);
     until_members(&cluster, &[("n1", 1), ("n2", 2), ("n3", 3), ("n4", 5)]);
-    cluster.converge();
+    cluster.await_convergence();
 }

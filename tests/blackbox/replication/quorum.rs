@@ -90,7 +90,7 @@ fn lose_the_majority(outage: Outage, leader_stays: bool) {
         confirmed
     });
     assert_stored(&peek_all(&cluster, "q"), &confirmed);
-    cluster.converge();
+    cluster.await_convergence();
 }
 
 async fn send(producer: &Producer<Bytes, Raw>, what: &str, count: usize) -> Vec<(String, Pending)> {

@@ -12,7 +12,7 @@ use quorate_client::{
 };
 use tokio::task::JoinHandle;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 const LEADERS: usize = 20;
 const KEYS: u64 = 5;
@@ -89,7 +89,7 @@ impl Pipeline {
         // A busy machine leaves a long backlog, so fail only if progress stops.
         let mut left = u64::MAX;
         while left > 0 {
-            left = until("progress", s(60), || {
+            left = poll_until("progress", s(60), || {
                 Some(cluster.stat(self.queue, "length")).filter(|now| *now < left)
             });
         }
@@ -220,7 +220,7 @@ fn producer_and_worker_survive_twenty_leader_changes() {
     ];
     for round in 0..LEADERS {
         let before = lines.each_ref().map(Pipeline::progress);
-        until("work to go on", s(30), || {
+        poll_until("work to go on", s(30), || {
             lines
                 .iter()
                 .zip(before)
@@ -233,7 +233,7 @@ fn producer_and_worker_survive_twenty_leader_changes() {
             1 => assert_eq!(cluster.node(leader).stop(), 0, "an orderly end"),
             _ => cluster.nodes()[leader].freeze(),
         }
-        let next = until("another leader", s(30), || {
+        let next = poll_until("another leader", s(30), || {
             let status = cluster.quorate(&["cluster", "status", "-o", "json", "--timeout", "5s"]);
             let lines = if status.code == 0 {
                 status.lines()
@@ -264,7 +264,7 @@ fn producer_and_worker_survive_twenty_leader_changes() {
             line.finish(&client, &cluster).await;
         }
     });
-    cluster.converge();
+    cluster.await_convergence();
     for node in cluster.nodes() {
         let log = node.log_tail();
         assert!(

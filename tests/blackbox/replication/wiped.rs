@@ -1,12 +1,12 @@
-//! Tests that a wiped member catches up by snapshot in bounded memory, even if it crashes midway,
-//! and is listed only once afterwards (guarantees P8 and P12).
+//! Tests that a wiped member catches up by snapshot in bounded memory, even if it crashes midway.
+//! Afterwards the cluster must list that member only once (guarantees P8 and P12).
 
 use std::fs;
 
 use bytes::Bytes;
 use quorate_client::{Compression, QueueSettings};
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 const MIB: u64 = 1024 * 1024;
 const BODY: usize = 16 * 1024;
@@ -81,9 +81,9 @@ fn repeatedly_wiped_member_catches_up_with_bounded_memory() {
     ];
     let time = ["--seconds", "3", "--warmup", "0s", "--rate", "8000"];
     cluster.json(&[&["bench", "pipeline"], &load[..], &time].concat());
-    until("the log's beginning to be gone", s(60), || {
+    poll_until("the log's beginning to be gone", s(60), || {
         cluster
-            .purged()
+            .purged_indexes()
             .iter()
             .all(|(_, purged)| *purged > 0)
             .then_some(())
@@ -104,15 +104,15 @@ fn repeatedly_wiped_member_catches_up_with_bounded_memory() {
         if round == 1 {
             // Kill the node while it receives the snapshot, and wipe it again.
             cluster.node(wiped).start();
-            until("a snapshot to arrive", s(60), || {
+            poll_until("a snapshot to arrive", s(60), || {
                 dir.join("state-0.1.new").exists().then_some(())
             });
             cluster.kill(wiped);
             wipe();
         }
         cluster.restart(wiped);
-        cluster.converge();
-        until("a vote for it", s(60), || {
+        cluster.await_convergence();
+        poll_until("a vote for it", s(60), || {
             let status = cluster.status();
             let of_name: Vec<_> = status
                 .iter()

@@ -8,7 +8,7 @@ use quorate_client::{BoxedIo, Client, ClientBuilder, Connector, Grant, NewUser, 
 
 use crate::harness::{Cluster, Command, runtime, s};
 
-/// The first connection delivers requests, but no answers.
+/// A connector whose first connection delivers requests but drops the responses.
 struct DropFirstResponses(AtomicBool);
 
 impl Connector for DropFirstResponses {

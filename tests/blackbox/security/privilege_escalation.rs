@@ -1,7 +1,7 @@
 //! Tests that users cannot exceed their grants indirectly, such as through schedules (guarantee
 //! P13).
 
-use crate::harness::{Cluster, Output, s, until};
+use crate::harness::{Cluster, Output, poll_until, s};
 
 struct Users(Cluster);
 
@@ -67,7 +67,7 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
             .json()["length"]
             .clone()
     };
-    until("the schedule publishes", s(30), || {
+    poll_until("the schedule publishes", s(30), || {
         (length("ticks") != 0).then_some(())
     });
     users.run_as_admin(&[
@@ -87,7 +87,7 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
 
     users.run_as_admin(&["grant remove u publish ticks"]);
     let ticks = length("ticks");
-    until("it is late", s(30), || {
+    poll_until("it is late", s(30), || {
         users.0.nodes()[0]
             .get("/metrics")
             .1
@@ -103,7 +103,7 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
             .contains("s cannot publish: stopped")
     );
     users.run_as_admin(&["grant add u publish ticks"]);
-    until("it resumes", s(30), || {
+    poll_until("it resumes", s(30), || {
         (length("ticks") != ticks).then_some(())
     });
 }

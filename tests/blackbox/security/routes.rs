@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::harness::Cluster;
 use crate::harness::root;
 
-/// The routes that need no credentials, so that probes can call them, and the JSON fields that each
-/// returns.
+/// The routes that are open to health probes without credentials. Each is listed with the JSON
+/// fields that it returns.
 const OPEN: [(&str, &[&str]); 3] = [
     ("/livez", &["failing", "ok"]),
     ("/readyz", &["failing", "ok"]),

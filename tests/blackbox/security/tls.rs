@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::harness::curl::Curl;
-use crate::harness::pages::{bin, blocks};
+use crate::harness::pages::{command_blocks, create_bin_dir};
 use crate::harness::root;
-use crate::harness::{Cluster, Command, Node, Output, ports, s, until};
+use crate::harness::{Cluster, Command, Node, Output, poll_until, ports, s};
 
 /// Three nodes that require certificates from clients and peers.
 struct Secured {
@@ -55,7 +55,7 @@ impl Secured {
     /// Finds a follower. Polls, because a node is listed as unreachable until its first TLS
     /// handshake completes.
     fn follower(&self) -> &Node {
-        until("a follower", s(30), || {
+        poll_until("a follower", s(30), || {
             let status = self
                 .quorate(&["cluster", "status", "-o", "json"])
                 .ok()
@@ -205,7 +205,7 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
     fourth.set_flags([join, tls_flags(&secured.dir, "n4")].concat());
     fourth.start();
     fourth.wait_ready();
-    until("the fourth node", s(30), || {
+    poll_until("the fourth node", s(30), || {
         let status = secured.quorate(&["cluster", "status"]).ok().stdout;
         status.contains("without replicas: n4").then_some(())
     });
@@ -411,7 +411,7 @@ fn certificate_rotation_fails_no_requests() {
     }
     // A client that trusts only the new CA can reach all three nodes.
     let status = ["cluster", "status", "-o", "json", "--timeout", "2s"];
-    until("the new certificates", s(20), || {
+    poll_until("the new certificates", s(20), || {
         let seen = secured.command("next/ca", Some("next/app"), &status).run();
         let members = if seen.code == 0 {
             seen.lines()
@@ -454,14 +454,14 @@ fn documented_security_commands_work() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let path = format!(
         "{}:{}",
-        bin(scratch.path()).display(),
+        create_bin_dir(scratch.path()).display(),
         std::env::var("PATH").unwrap_or_default()
     );
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
     let (page, _) = page
         .split_once("\n## Users\n")
         .expect("that has a test of its own");
-    let commands: Vec<String> = blocks(page)
+    let commands: Vec<String> = command_blocks(page)
         .into_iter()
         .map(|block| block.commands)
         .collect();
@@ -484,7 +484,7 @@ fn documented_security_commands_work() {
     ))
     .start();
     let asks = asks.replace("localhost:7400", &format!("localhost:{port}"));
-    let listed = until("an answer", s(60), || {
+    let listed = poll_until("an answer", s(60), || {
         Some(run(&asks).run()).filter(|answer| answer.code == 0)
     });
     assert!(listed.stdout.contains("safe"), "{}", listed.stdout);

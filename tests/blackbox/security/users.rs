@@ -12,9 +12,9 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status};
 
-use crate::harness::pages::{bin, blocks};
+use crate::harness::pages::{command_blocks, create_bin_dir};
 use crate::harness::root;
-use crate::harness::{Cluster, Command, Dev, Output, runtime, s, until};
+use crate::harness::{Cluster, Command, Dev, Output, poll_until, runtime, s};
 use crate::security::rpc_permissions::{Access, calls};
 
 /// A pass-through codec for raw bytes, which works for any RPC.
@@ -57,7 +57,12 @@ impl Decoder for RawCodec {
 
 /// Makes an RPC and returns its error code, or `Ok` if the first response arrives. Streaming RPCs
 /// get a single request, which looks the same on the wire as a unary call.
-pub async fn code(endpoint: &str, call: &str, request: &[u8], who: Option<&str>) -> Code {
+pub async fn call_for_status_code(
+    endpoint: &str,
+    call: &str,
+    request: &[u8],
+    who: Option<&str>,
+) -> Code {
     let channel = Endpoint::from_shared(endpoint.to_owned())
         .expect("an endpoint")
         .connect_lazy();
@@ -188,17 +193,19 @@ fn every_rpc_enforces_permissions() {
         let mut wrong = Vec::new();
         for (call, access, request) in calls() {
             for (name, who) in &strangers {
-                let got = code(&endpoint, call, &request, who.as_deref()).await;
+                let got = call_for_status_code(&endpoint, call, &request, who.as_deref()).await;
                 if got != Code::Unauthenticated {
                     wrong.push(format!("{call} with {name}: {got:?}"));
                 }
             }
-            let got = code(&endpoint, call, &request, bearer(&ben).as_deref()).await;
+            let got =
+                call_for_status_code(&endpoint, call, &request, bearer(&ben).as_deref()).await;
             let is_let_in = !matches!(got, Code::Unauthenticated | Code::PermissionDenied);
             if is_let_in != (access == Access::Users) {
                 wrong.push(format!("{call} by a user without permissions: {got:?}"));
             }
-            let got = code(&endpoint, call, &request, bearer(&admin).as_deref()).await;
+            let got =
+                call_for_status_code(&endpoint, call, &request, bearer(&admin).as_deref()).await;
             if matches!(
                 got,
                 Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented
@@ -252,7 +259,7 @@ fn revoking_a_token_closes_its_streams() {
             .expect("a stat")
             .consumers
     };
-    until("both receive", s(20), || (consumers() == 2).then_some(()));
+    poll_until("both receive", s(20), || (consumers() == 2).then_some(()));
     runtime
         .block_on(ada.users().revoke_token("ben", "first"))
         .expect("it is there");
@@ -288,7 +295,7 @@ fn revoking_a_token_closes_its_streams() {
             .await
             .expect("a receipt");
     });
-    until("what was published comes", s(20), || {
+    poll_until("what was published comes", s(20), || {
         second.output().contains("hello").then_some(())
     });
     let stat = ["queue", "list", "--timeout", "5s"];
@@ -359,11 +366,11 @@ fn bootstrap_token_protects_the_cluster_until_the_first_user_exists() {
 #[test]
 fn documented_user_management_commands_work() {
     let cluster = Cluster::start(1, &[]);
-    let path = bin(cluster.dir());
+    let path = create_bin_dir(cluster.dir());
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
     let (_, users) = page.split_once("\n## Users\n").expect("a chapter");
     let (users, _) = users.split_once("\n## ").expect("another one after it");
-    for block in blocks(users) {
+    for block in command_blocks(users) {
         let path = format!(
             "{}:{}",
             path.display(),
@@ -391,7 +398,7 @@ fn secured_dev_cluster_prints_usage_instructions() {
         ],
         scratch.path(),
     );
-    let instructions = until("what to do with it", s(10), || {
+    let instructions = poll_until("what to do with it", s(10), || {
         let said = dev.output();
         said.contains("queue create").then_some(said)
     });
@@ -405,14 +412,14 @@ fn secured_dev_cluster_prints_usage_instructions() {
         .split_once("\n## A secure development cluster\n")
         .expect("a chapter");
     let (chapter, _) = chapter.split_once("\n## ").expect("another one after it");
-    let [starts, uses] = &blocks(chapter)[..] else {
+    let [starts, uses] = &command_blocks(chapter)[..] else {
         panic!("two blocks")
     };
     assert_eq!(starts.commands, "quorate dev --secure");
     let script = format!("{}\n{}", commands.join("\n"), uses.commands);
     let path = format!(
         "{}:{}",
-        bin(scratch.path()).display(),
+        create_bin_dir(scratch.path()).display(),
         std::env::var("PATH").unwrap_or_default()
     );
     let shell = Command::of("sh", "", &["-e", "-c", &script]).env("PATH", Path::new(&path));
@@ -473,8 +480,8 @@ fn saved_cli_context_supplies_the_endpoint_and_credentials() {
     run(&["login", "--user", "ada"]).fails(2, &["--password-file"]);
 }
 
-/// A node without a leader cannot check expiry against replicated time. That time stopped at the
-/// node's last log entry, when the token was still valid.
+/// A node without a leader must not rely on replicated time to check a token's expiry. That time
+/// stopped at the node's last log entry, when the token was still valid.
 #[test]
 fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let mut cluster = Cluster::start(3, &[]);
@@ -488,7 +495,7 @@ fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let over = Instant::now() + s(6);
     let stopped: Vec<_> = (0..3).map(|index| cluster.node(index).stop()).collect();
     assert_eq!(stopped, [0; 3]);
-    until("the end of the token", s(60), || {
+    poll_until("the end of the token", s(60), || {
         (Instant::now() > over).then_some(())
     });
     cluster.node(0).start();
@@ -496,14 +503,14 @@ fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let first = endpoints.split(',').next().expect("three of them");
     let status = |token: &str| {
         std::net::TcpStream::connect(first.trim_start_matches("http://")).ok()?;
-        Some(runtime().block_on(code(
+        Some(runtime().block_on(call_for_status_code(
             first,
             "Cluster.Status",
             &[],
             Some(&format!("Bearer {token}")),
         )))
     };
-    until("an answer for a valid token", s(60), || {
+    poll_until("an answer for a valid token", s(60), || {
         status(&lasting).filter(|code| *code == Code::Ok)
     });
     assert_ne!(status(&expiring), Some(Code::Ok));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_client::{Message, REPLY_TO};
 
-use crate::harness::{Cluster, Command, QUORATE, runtime, s, until};
+use crate::harness::{Cluster, Command, QUORATE, poll_until, runtime, s};
 
 /// A script that adds what the fixture lacks, such as priorities, failures, gaps and many parked
 /// messages.
@@ -46,7 +46,7 @@ quorate kv put key value --partition 1
 "#;
 
 pub(super) fn add_extra_data(cluster: &Cluster) -> impl Sized {
-    crate::storage::convert::unpack("stopped", cluster.dir());
+    crate::storage::convert::unpack_old_cluster("stopped", cluster.dir());
     Command::of("sh", &cluster.endpoints(), &["-e", "-c", EXTRA_DATA_SCRIPT])
         .env("QUORATE", QUORATE.as_ref())
         .run()
@@ -135,7 +135,7 @@ pub(super) fn add_extra_data(cluster: &Cluster) -> impl Sized {
             .expect("a consumer");
         (consumer, split.producer().open().await.expect("a producer"))
     });
-    until("the limit to be reached", s(10), || {
+    poll_until("the limit to be reached", s(10), || {
         (cluster.stat("limited", "leased") == 1).then_some(())
     });
     (runtime, held, at_limit, answers, sessions)

@@ -2,9 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use super::{pin, place, run, start};
+use super::{create_in_data_shard, pin_shard, run, start};
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 /// Runs a command that prints a token, and returns the option that uses it.
 fn token_file_option(cluster: &Cluster, name: &str, line: &str) -> String {
@@ -16,7 +16,7 @@ fn token_file_option(cluster: &Cluster, name: &str, line: &str) -> String {
 #[test]
 fn token_revocation_applies_to_every_shard_or_reports_the_lagging_shards() {
     let mut cluster = start(2, &[]);
-    pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [2, 3, 4]);
     let root = token_file_option(&cluster, "root", "user create root --admin --token t");
     run(&cluster, "publish q x --namespace shop").fails(1, &["UNAUTHENTICATED"]);
     let [one, two] = ["one", "two"]
@@ -52,7 +52,7 @@ fn token_revocation_applies_to_every_shard_or_reports_the_lagging_shards() {
 #[test]
 fn data_shard_serves_requests_and_restarts_while_the_metadata_shard_is_down() {
     let mut cluster = start(2, &[]);
-    pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [2, 3, 4]);
     let root = token_file_option(&cluster, "root", "user create root --admin --token t");
     (0..3).for_each(|index| cluster.kill(index));
     run(
@@ -77,7 +77,7 @@ fn data_shard_serves_requests_and_restarts_while_the_metadata_shard_is_down() {
         "before\nafter\n"
     );
     run(&cluster, "publish q x --namespace shop").fails(1, &["UNAUTHENTICATED"]);
-    until("the survivors are ready", s(30), || {
+    poll_until("the survivors are ready", s(30), || {
         (cluster.nodes()[3].get("/readyz").0 == 200).then_some(())
     });
 }
@@ -85,14 +85,14 @@ fn data_shard_serves_requests_and_restarts_while_the_metadata_shard_is_down() {
 #[test]
 fn shard_rejects_requests_when_its_cached_user_metadata_exceeds_the_maximum_age() {
     let mut cluster = start(2, &["--catalogue-max-age", "5s"]);
-    pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [2, 3, 4]);
     [0, 1].into_iter().for_each(|index| cluster.kill(index));
-    until("the shard refuses", s(60), || {
+    poll_until("the shard refuses", s(60), || {
         (run(&cluster, "publish q x --namespace shop --timeout 3s").code != 0).then_some(())
     });
     let list =
         || Curl::new(&cluster.nodes()[3].http_addr).call("GET /v1/queues?namespace=shop", "");
-    until("the cause is named", s(30), || {
+    poll_until("the cause is named", s(30), || {
         list().body.contains("--catalogue-max-age").then_some(())
     });
     cluster.restart(0);

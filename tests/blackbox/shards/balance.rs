@@ -1,12 +1,12 @@
-//! Tests the shard splits that the balancer proposes, and pinned shards. The simulator tests the
+//! Tests pinned shards, and the shard splits that the balancer proposes. The simulator tests the
 //! replica moves that balance load.
 
 use quorate_client::Message;
 use serde_json::{Value, json};
 
-use super::{hosts, place, run, shards, start};
+use super::{assigned_nodes, create_in_data_shard, run, shards, start};
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 const PARTITIONS: u32 = 8;
 
@@ -15,7 +15,7 @@ fn rebalance(cluster: &Cluster, mode: &str) -> Value {
     run(cluster, &line).ok().json()
 }
 
-/// Publishes `rounds` large messages to each of these partitions of `q`.
+/// Publishes `rounds` large messages to each of the first `partitions` partitions of `q`.
 fn publish(cluster: &Cluster, partitions: u32, rounds: usize) {
     runtime().block_on(async {
         let client = cluster.client(s(60));
@@ -36,7 +36,7 @@ fn busy_shard_is_split_only_when_asked() {
     assert_eq!(rebalance(&cluster, "--split")["new_shards"], json!([]));
 
     let mut rounds = 0;
-    let load = until("a proposal", s(120), || {
+    let load = poll_until("a proposal", s(120), || {
         publish(&cluster, PARTITIONS, 2);
         rounds += 2;
         let load = rebalance(&cluster, "--dry-run")["load"].take();
@@ -57,7 +57,7 @@ fn busy_shard_is_split_only_when_asked() {
     let all = shards(&cluster);
     assert!(all.len() > 1, "{}", split.stdout);
     assert_eq!(all[1]["nodes"].as_array().map(Vec::len), Some(3));
-    assert_eq!(hosts(&cluster, 1), [3, 4, 5]);
+    assert_eq!(assigned_nodes(&cluster, 1), [3, 4, 5]);
     let stat = run(&cluster, "stat q -o json").ok().json();
     assert_eq!(stat["length"], rounds * PARTITIONS);
 }
@@ -70,7 +70,7 @@ fn partition_that_no_split_can_divide_is_named() {
         "queue create q --partitions 2 --shards 1 --compression none",
     )
     .ok();
-    let load = until("a hot partition", s(120), || {
+    let load = poll_until("a hot partition", s(120), || {
         publish(&cluster, 1, 8);
         let load = rebalance(&cluster, "--dry-run")["load"].take();
         (load["hot"] != json!([])).then_some(load)
@@ -82,18 +82,18 @@ fn partition_that_no_split_can_divide_is_named() {
 #[test]
 fn moves_by_hand_stay_until_they_are_unpinned() {
     let cluster = start(3, &[]);
-    let shard = place(&cluster, "shop");
+    let shard = create_in_data_shard(&cluster, "shop");
     run(&cluster, "cluster rebalance --wait").ok();
-    assert_eq!(hosts(&cluster, shard), [3, 4, 5]);
+    assert_eq!(assigned_nodes(&cluster, shard), [3, 4, 5]);
     // Add a second shard to even out the replica counts, so that the manual move below makes them
     // uneven.
-    place(&cluster, "mail");
+    create_in_data_shard(&cluster, "mail");
     run(&cluster, "cluster rebalance --wait").ok();
     run(&cluster, "shard move 1 --from n4 --to n1").ok();
     run(&cluster, "cluster transfer-leader n1 --shard 1").ok();
     run(&cluster, "cluster rebalance --wait").ok();
     let pinned = &shards(&cluster)[1];
-    assert_eq!(hosts(&cluster, shard), [0, 4, 5]);
+    assert_eq!(assigned_nodes(&cluster, shard), [0, 4, 5]);
     assert_eq!(
         [
             &pinned["pinned"],

@@ -1,5 +1,6 @@
-//! A bank on one partitioned queue. Transfers between accounts in different partitions keep the sum
-//! of all balances and each account's order, through crashes, a new node and a restore.
+//! Tests a bank that runs on one partitioned queue. Transfers between accounts in different
+//! partitions must preserve the sum of all balances and the order of each account's postings. The
+//! test crashes leaders, adds a node and restores a backup.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,8 +12,8 @@ use quorate_client::{
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 
-use super::{add, hosts, run, shards, start};
-use crate::harness::{Cluster, runtime, s, until};
+use super::{add_node, assigned_nodes, run, shards, start};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 const QUEUE: &str = "postings";
 const PARTITIONS: u32 = 4;
@@ -87,15 +88,15 @@ struct Plan {
 }
 
 impl Plan {
-    fn name(self, index: u64) -> String {
+    fn account_name(self, index: u64) -> String {
         format!("account-{}", index % self.accounts)
     }
 
-    fn transfer(self, nth: u64) -> Transfer {
-        let from = self.name(nth);
+    fn nth_transfer(self, nth: u64) -> Transfer {
+        let from = self.account_name(nth);
         let number = nth / self.accounts + 1;
         let mut others = (nth..)
-            .map(|index| self.name(index))
+            .map(|index| self.account_name(index))
             .filter(|to| partition_of_account(to) != partition_of_account(&from));
         let to = others.nth(number as usize % 3).expect("an endless range");
         Transfer {
@@ -111,10 +112,10 @@ fn partition_of_account(account: &str) -> u32 {
     partition_of(account.as_bytes(), PARTITIONS)
 }
 
-async fn submit(client: Client, plan: Plan, range: Range<u64>) -> Result<(), Error> {
+async fn submit_transfers(client: Client, plan: Plan, range: Range<u64>) -> Result<(), Error> {
     let producer = client.queue::<Posting>(QUEUE).producer().open().await?;
     let mut receipts = Vec::new();
-    for transfer in range.map(|nth| plan.transfer(nth)) {
+    for transfer in range.map(|nth| plan.nth_transfer(nth)) {
         let key = transfer.from.clone();
         receipts.push(
             producer
@@ -129,7 +130,7 @@ async fn submit(client: Client, plan: Plan, range: Range<u64>) -> Result<(), Err
 }
 
 /// The numbers of postings that are done and that are left.
-fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
+fn count_done_and_left(rt: &Runtime, client: &Client) -> (u64, u64) {
     let (stat, in_transit) = rt
         .block_on(client.queues().stat_with_transit(QUEUE, "default"))
         .expect("counts");
@@ -140,12 +141,12 @@ fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
 /// Waits until no debits or credits are left to process. Partitions are counted at different
 /// instants, so one count can miss a message that is moving between partitions. This therefore
 /// waits for two equal counts in a row.
-fn drain(rt: &Runtime, client: &Client) {
-    let mut before = progress(rt, client);
+fn wait_until_drained(rt: &Runtime, client: &Client) {
+    let mut before = count_done_and_left(rt, client);
     loop {
-        let now = until("progress", s(120), || {
+        let now = poll_until("progress", s(120), || {
             std::thread::sleep(s(1) / 4);
-            Some(progress(rt, client)).filter(|now| *now != before || now.1 == 0)
+            Some(count_done_and_left(rt, client)).filter(|now| *now != before || now.1 == 0)
         });
         if std::mem::replace(&mut before, now) == now {
             return;
@@ -155,7 +156,7 @@ fn drain(rt: &Runtime, client: &Client) {
 
 /// Checks the order of postings, the sum of all balances, and each balance. Returns the number of
 /// transfers applied.
-async fn audit(client: &Client, plan: Plan) -> u64 {
+async fn audit_accounts(client: &Client, plan: Plan) -> u64 {
     let mut books = BTreeMap::new();
     for partition in 0..PARTITIONS {
         let kv = client.partition(partition).kv();
@@ -187,7 +188,7 @@ async fn audit(client: &Client, plan: Plan) -> u64 {
         "the sum of all balances"
     );
     let mut expected = BTreeMap::<String, i64>::new();
-    let all = (0..plan.transfers).map(|nth| plan.transfer(nth));
+    let all = (0..plan.transfers).map(|nth| plan.nth_transfer(nth));
     for Transfer {
         from, to, amount, ..
     } in all.filter(|it| it.number <= books[&it.from].last_debit)
@@ -219,7 +220,7 @@ const EVENTS: [Event; 5] = [
 ];
 
 fn leader_of(cluster: &Cluster, shard: usize) -> usize {
-    until("a leader", s(60), || {
+    poll_until("a leader", s(60), || {
         let leader = shards(cluster)[shard]["leader"].clone();
         cluster.nodes().iter().position(|node| leader == node.name)
     })
@@ -263,26 +264,26 @@ fn run_bank_scenario(plan: Plan) {
         } else {
             None
         };
-        let (done, _) = progress(&rt, &client);
-        let submitting = rt.spawn(submit(client.clone(), plan, first..first + share));
-        until("the worker is busy", s(120), || {
-            (progress(&rt, &client).0 > done).then_some(())
+        let (done, _) = count_done_and_left(&rt, &client);
+        let submitting = rt.spawn(submit_transfers(client.clone(), plan, first..first + share));
+        poll_until("the worker is busy", s(120), || {
+            (count_done_and_left(&rt, &client).0 > done).then_some(())
         });
         log(&format!("{event:?} after {done} postings"));
         victim.inspect(|index| cluster.kill(*index));
         match event {
             Event::Crash(_) => {}
-            Event::NewNode => drop(add(&mut cluster, &[])),
+            Event::NewNode => drop(add_node(&mut cluster, &[])),
             Event::Rebalance => {
-                let has_moved = |shard| hosts(&cluster, shard).contains(&3).then_some(());
-                until("a shard on the new node", s(120), || {
+                let has_moved = |shard| assigned_nodes(&cluster, shard).contains(&3).then_some(());
+                poll_until("a shard on the new node", s(120), || {
                     (1..PARTITIONS.into()).find_map(has_moved)
                 });
             }
             Event::Backup => {
                 // An election interrupts the backup, so retry it.
                 let line = format!("cluster backup {backup} --timeout 100s");
-                until("a backup", s(120), || {
+                poll_until("a backup", s(120), || {
                     (run(&cluster, &line).code == 0).then_some(())
                 });
                 saved = first;
@@ -294,9 +295,9 @@ fn run_bank_scenario(plan: Plan) {
         victim.inspect(|index| cluster.restart(*index));
     }
     log("all are submitted");
-    drain(&rt, &client);
+    wait_until_drained(&rt, &client);
     rt.block_on(worker.stop()).expect("an orderly end");
-    assert_eq!(rt.block_on(audit(&client, plan)), plan.transfers);
+    assert_eq!(rt.block_on(audit_accounts(&client, plan)), plan.transfers);
 
     log("the books are right");
     cluster.destroy();
@@ -307,12 +308,12 @@ fn run_bank_scenario(plan: Plan) {
     let client = cluster.client(s(120));
     log(&format!(
         "restored, with (done, left) = {:?}",
-        progress(&rt, &client)
+        count_done_and_left(&rt, &client)
     ));
     let worker = work(&client);
-    drain(&rt, &client);
+    wait_until_drained(&rt, &client);
     rt.block_on(worker.stop()).expect("an orderly end");
-    let restored = rt.block_on(audit(&client, plan));
+    let restored = rt.block_on(audit_accounts(&client, plan));
     assert!(
         (saved..=saved + share).contains(&restored),
         "{restored} of at least {saved} transfers"

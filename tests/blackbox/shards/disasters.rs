@@ -1,11 +1,11 @@
 //! Tests backup, restore and recovery with data shards.
 
-use super::{pin, place, run, shards, start};
-use crate::harness::{Cluster, s, until};
+use super::{create_in_data_shard, pin_shard, run, shards, start};
+use crate::harness::{Cluster, poll_until, s};
 
 fn until_fully_replicated(cluster: &Cluster) {
     let is_whole = |it: &serde_json::Value| it["state"] == "active" && it["tolerance"] == 1;
-    until("three replicas of each shard", s(90), || {
+    poll_until("three replicas of each shard", s(90), || {
         shards(cluster).iter().all(is_whole).then_some(())
     });
 }
@@ -20,7 +20,13 @@ fn one_backup_restores_all_shards() {
     let mut cluster = Cluster::start(3, &[]);
     run(&cluster, "queue create q").ok();
     let names = ["default", "shop", "bank"];
-    assert_eq!([place(&cluster, "shop"), place(&cluster, "bank")], [1, 2]);
+    assert_eq!(
+        [
+            create_in_data_shard(&cluster, "shop"),
+            create_in_data_shard(&cluster, "bank")
+        ],
+        [1, 2]
+    );
     names
         .iter()
         .for_each(|name| drop(run(&cluster, &format!("publish q {name} --namespace {name}")).ok()));
@@ -63,7 +69,7 @@ fn one_backup_restores_all_shards() {
         assert_eq!(received.ok().stdout, format!("{name}\n"));
     }
     until_fully_replicated(&cluster);
-    cluster.converge();
+    cluster.await_convergence();
 }
 
 #[test]
@@ -72,7 +78,7 @@ fn data_shard_that_is_newer_than_the_backup_repeats_no_numbers() {
     let file = cluster.path("all.backup");
     run(&cluster, &format!("cluster backup {file}")).ok();
     let first_numbers = |cluster: &Cluster| {
-        place(cluster, "shop");
+        create_in_data_shard(cluster, "shop");
         [
             ("publish q x", "last_position"),
             ("receive q --count 1", "token"),
@@ -97,12 +103,12 @@ fn data_shard_that_is_newer_than_the_backup_repeats_no_numbers() {
 #[test]
 fn data_shard_can_be_recovered_from_a_surviving_replica_or_from_a_backup() {
     let mut cluster = start(3, &[]);
-    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [3, 4, 5]);
     run(&cluster, "publish q saved --namespace shop").ok();
     let file = cluster.path("all.backup");
     run(&cluster, &format!("cluster backup {file}")).ok();
     run(&cluster, "publish q later --namespace shop").ok();
-    cluster.converge();
+    cluster.await_convergence();
     run(&cluster, "cluster recover apply n4 --shard 1").fails(1, &["majority"]);
     [4, 5]
         .into_iter()
@@ -142,7 +148,7 @@ fn data_shard_can_be_recovered_from_a_surviving_replica_or_from_a_backup() {
     let refound =
         || Some(run(&cluster, "shard refound 1 --on n1 -o json")).filter(|it| it.code == 0);
     assert_eq!(
-        until("n1 has reported", s(30), refound).json(),
+        poll_until("n1 has reported", s(30), refound).json(),
         serde_json::json!({ "shard": 1, "founder": "n1" })
     );
     assert_eq!(
@@ -164,10 +170,10 @@ fn data_shard_can_be_recovered_from_a_surviving_replica_or_from_a_backup() {
 #[test]
 fn force_recovered_metadata_shard_adopts_newer_metadata_from_a_data_node() {
     let mut cluster = start(3, &[]);
-    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
-    cluster.converge();
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [3, 4, 5]);
+    cluster.await_convergence();
     cluster.kill(2);
-    let shard = place(&cluster, "bank");
+    let shard = create_in_data_shard(&cluster, "bank");
     pin_without_waiting(&cluster, shard);
     run(&cluster, "publish q kept --namespace bank").ok();
     [0, 1]
@@ -176,7 +182,7 @@ fn force_recovered_metadata_shard_adopts_newer_metadata_from_a_data_node() {
     cluster.restart(2);
     let only = format!("--endpoint http://{}", cluster.nodes()[2].client_addr);
     run(&cluster, &format!("cluster recover apply n3 {only}")).ok();
-    until("shard 0 knows the namespace", s(60), || {
+    poll_until("shard 0 knows the namespace", s(60), || {
         run(&cluster, "namespace list")
             .stdout
             .contains("bank")
@@ -189,7 +195,7 @@ fn force_recovered_metadata_shard_adopts_newer_metadata_from_a_data_node() {
         "kept\n"
     );
     assert!(
-        place(&cluster, "mail") > 1000,
+        create_in_data_shard(&cluster, "mail") > 1000,
         "shard ids that may have been used are skipped"
     );
 }
@@ -197,12 +203,12 @@ fn force_recovered_metadata_shard_adopts_newer_metadata_from_a_data_node() {
 /// Moves a shard's replicas off n1 and n2. Does not wait for the moves to finish, since the caller
 /// has a node down.
 fn pin_without_waiting(cluster: &Cluster, shard: u64) {
-    for from in super::hosts(cluster, shard)
+    for from in super::assigned_nodes(cluster, shard)
         .into_iter()
         .filter(|index| *index < 2)
     {
         let to = (3..6)
-            .find(|index| !super::hosts(cluster, shard).contains(index))
+            .find(|index| !super::assigned_nodes(cluster, shard).contains(index))
             .expect("a free data node");
         run(
             cluster,

@@ -1,7 +1,7 @@
 //! Tests adding, removing and losing nodes under load.
 
-use super::{add, has_replica, hosts, place, run, shards, start};
-use crate::harness::{Cluster, Load, s, until};
+use super::{add_node, assigned_nodes, create_in_data_shard, has_replica, run, shards, start};
+use crate::harness::{Cluster, Load, poll_until, s};
 
 /// The numbers of replicas and of leaders on each node, shard 0 included.
 fn replica_and_leader_counts(cluster: &Cluster) -> [Vec<usize>; 2] {
@@ -21,7 +21,7 @@ fn replica_and_leader_counts(cluster: &Cluster) -> [Vec<usize>; 2] {
 }
 
 fn assert_balanced(cluster: &Cluster) {
-    until("counts within one", s(120), || {
+    poll_until("counts within one", s(120), || {
         run(cluster, "cluster rebalance --wait").ok();
         let is_even = |counts: &Vec<usize>| {
             counts
@@ -37,11 +37,12 @@ fn assert_balanced(cluster: &Cluster) {
 
 fn grow_and_shrink(shards: u64) {
     let mut cluster = start(0, &[]);
-    (1..=shards).for_each(|nth| assert_eq!(place(&cluster, &format!("team{nth}")), nth));
+    (1..=shards)
+        .for_each(|nth| assert_eq!(create_in_data_shard(&cluster, &format!("team{nth}")), nth));
     cluster.use_namespace("team1");
     let load = Load::start(&cluster, &cluster.endpoints());
     let mut gaps = vec![load.measure_gap(|| {
-        (0..3).for_each(|_| drop(add(&mut cluster, &[])));
+        (0..3).for_each(|_| drop(add_node(&mut cluster, &[])));
         assert_balanced(&cluster);
     })];
     for index in (3..6).rev() {
@@ -75,14 +76,14 @@ fn cluster_with_twelve_shards_grows_from_three_to_six_nodes_and_shrinks_back_und
 #[test]
 fn lost_node_is_replaced_automatically_and_deletes_its_old_replica_when_it_returns() {
     let mut cluster = start(2, &["--replace-after", "5s"]);
-    let shard = place(&cluster, "shop");
+    let shard = create_in_data_shard(&cluster, "shop");
     run(&cluster, "cluster rebalance --pause").ok();
     run(&cluster, "publish q kept --namespace shop").ok();
-    let lost = hosts(&cluster, shard).pop().expect("a host");
+    let lost = assigned_nodes(&cluster, shard).pop().expect("a host");
     cluster.kill(lost);
-    until("three other replicas", s(60), || {
+    poll_until("three other replicas", s(60), || {
         let now = &shards(&cluster)[1];
-        (!hosts(&cluster, shard).contains(&lost)
+        (!assigned_nodes(&cluster, shard).contains(&lost)
             && now["state"] == "active"
             && now["tolerance"] == 1)
             .then_some(())
@@ -102,7 +103,7 @@ fn lost_node_is_replaced_automatically_and_deletes_its_old_replica_when_it_retur
         "{metrics}"
     );
     cluster.restart(lost);
-    until("the old replica is deleted", s(30), || {
+    poll_until("the old replica is deleted", s(30), || {
         (!has_replica(&cluster, lost, shard)).then_some(())
     });
     assert_eq!(
@@ -116,10 +117,10 @@ fn lost_node_is_replaced_automatically_and_deletes_its_old_replica_when_it_retur
 #[test]
 fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
     let mut cluster = start(2, &["--replace-after", "5s"]);
-    super::pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
+    super::pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [2, 3, 4]);
     run(&cluster, "cluster transfer-leader n1 --shard 1")
         .fails(1, &["n1 has no replica of shard 1"]);
-    until("n3 leads", s(30), || {
+    poll_until("n3 leads", s(30), || {
         (run(&cluster, "cluster transfer-leader n3 --shard 1").code == 0).then_some(())
     });
     [3, 4].into_iter().for_each(|index| cluster.kill(index));
@@ -127,7 +128,7 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
     let runtime = crate::harness::runtime();
     // Wait until the leader of shard 0 has noticed that the data shard lost its quorum. Before
     // that, it may legitimately start to move a replica.
-    until("the shard has no quorum", s(30), || {
+    poll_until("the shard has no quorum", s(30), || {
         let layout = runtime.block_on(client.cluster().layout()).ok()?;
         layout
             .shards
@@ -144,7 +145,10 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
         "{refused}"
     );
     assert_eq!(
-        (hosts(&cluster, 1), run(&cluster, "cluster status").code),
+        (
+            assigned_nodes(&cluster, 1),
+            run(&cluster, "cluster status").code
+        ),
         (vec![2, 3, 4], 4)
     );
     cluster.restart(4);
@@ -154,8 +158,8 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
 #[test]
 fn rejoin_flag_replaces_only_the_damaged_shard_replica() {
     let mut cluster = Cluster::start(3, &[]);
-    let shard = place(&cluster, "shop");
-    let other = place(&cluster, "bank");
+    let shard = create_in_data_shard(&cluster, "shop");
+    let other = create_in_data_shard(&cluster, "bank");
     let dir = cluster.nodes()[2].data_dir.clone();
     cluster.kill(2);
     std::fs::remove_dir_all(dir.join(format!("shards/{shard}/log"))).expect("the log is removed");
@@ -165,7 +169,7 @@ fn rejoin_flag_replaces_only_the_damaged_shard_replica() {
         .fails(1, &[&format!("shards/{shard}")]);
     cluster.set_flags(&["--rejoin"]);
     cluster.restart(2);
-    cluster.converge();
+    cluster.await_convergence();
     assert!(dir.join(format!("shards/{shard}.aside-1")).exists());
     assert!(!dir.join(format!("shards/{other}.aside-1")).exists() && !dir.join("aside-1").exists());
 }

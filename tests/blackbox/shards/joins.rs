@@ -1,5 +1,5 @@
-//! Tests fan-ins and events across shards, during outages and with state written before format
-//! version 7.
+//! Tests fan-ins and events across shards. The cases include outages, and state that was written
+//! before format version 7.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use quorate_client::{
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::{move_to, pin, run, start};
+use super::{move_to, pin_shard, run, start};
 use crate::harness::{Cluster, runtime, s};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -64,7 +64,7 @@ pub async fn begin_as_before_version_7(client: &Client, partition: u32) {
 
 /// Completes the event and the fan-in that [`begin_as_before_version_7`] began. Returns the
 /// outcomes.
-pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
+pub async fn complete_joins(client: &Client, partition: u32) -> Vec<StepOutcome> {
     let then = client.queue::<u32>("then");
     let steps = client
         .transaction()
@@ -108,7 +108,10 @@ fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
             (2, client.partition(1)),
         ] {
             begin_as_before_version_7(&client, partition).await;
-            assert_eq!(finish(&from, partition).await, [StepOutcome::Relayed; 2]);
+            assert_eq!(
+                complete_joins(&from, partition).await,
+                [StepOutcome::Relayed; 2]
+            );
         }
         assert_eq!(
             receive_continuations(&client, 6).await,
@@ -135,7 +138,7 @@ pub fn with_fragile_partition(partition: u64) -> Cluster {
         "namespace create shop --partitions 3 --shards 3 --timeout 60s",
     )
     .ok();
-    pin(&cluster, partition + 1, [0, 3, 4]);
+    pin_shard(&cluster, partition + 1, [0, 3, 4]);
     (1..=3)
         .filter(|shard| *shard != partition + 1)
         .for_each(|shard| move_to(&cluster, shard, [0, 1, 2]));

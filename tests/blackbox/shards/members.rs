@@ -1,11 +1,11 @@
 //! Tests that shard 0 keeps its number of voters.
 
-use super::{add, place, run};
-use crate::harness::{Cluster, Load, Node, s, until};
+use super::{add_node, create_in_data_shard, run};
+use crate::harness::{Cluster, Load, Node, poll_until, s};
 
 /// Waits until shard 0 has this many members, which all vote and answer, and returns their names.
 fn await_voters(cluster: &Cluster, count: u64) -> Vec<String> {
-    until("the voters", s(120), || {
+    poll_until("the voters", s(120), || {
         let first = run(cluster, "shard list -o json")
             .lines()
             .into_iter()
@@ -19,17 +19,17 @@ fn await_voters(cluster: &Cluster, count: u64) -> Vec<String> {
 #[test]
 fn new_cluster_keeps_three_voters_and_replaces_a_lost_one() {
     let mut cluster = Cluster::start(3, &["--replace-after", "5s"]);
-    add(&mut cluster, &[]);
+    add_node(&mut cluster, &[]);
     assert_eq!(await_voters(&cluster, 3), ["n1", "n2", "n3"]);
-    let shard = place(&cluster, "shop");
+    let shard = create_in_data_shard(&cluster, "shop");
     let load = Load::start(&cluster, &cluster.endpoints());
     cluster.kill(2);
-    until("the successor", s(120), || {
+    poll_until("the successor", s(120), || {
         (await_voters(&cluster, 3) == ["n1", "n2", "n4"]).then_some(())
     });
 
     cluster.restart(2);
-    until("the former member is a data node", s(60), || {
+    poll_until("the former member is a data node", s(60), || {
         let has_rejoined = cluster.nodes()[2]
             .log_tail()
             .contains("joins as a data node");
@@ -58,7 +58,7 @@ fn bootstrap_list_of_four_gives_three_voters_and_a_data_node() {
 #[test]
 fn cluster_without_a_number_of_voters_changes_only_when_asked() {
     let mut cluster = Cluster::start(4, &["--voters-max", "0"]);
-    add(&mut cluster, &[]);
+    add_node(&mut cluster, &[]);
     assert!(run(&cluster, "cluster voters -o json").ok().json()["voters"].is_null());
     await_voters(&cluster, 5);
     for count in [3, 5] {
@@ -70,7 +70,7 @@ fn cluster_without_a_number_of_voters_changes_only_when_asked() {
 
 /// Waits until these are the voters, and every node is ready.
 fn await_members(cluster: &Cluster, voters: &[&str]) {
-    until("the members", s(120), || {
+    poll_until("the members", s(120), || {
         let is_ready = |node: &Node| node.get("/readyz").0 == 200;
         let are_voters = await_voters(cluster, voters.len() as u64) == voters;
         (are_voters && cluster.nodes().iter().all(is_ready)).then_some(())
@@ -81,15 +81,15 @@ fn await_members(cluster: &Cluster, voters: &[&str]) {
 fn replaced_founder_finds_the_members_at_every_start() {
     let mut cluster = Cluster::start(1, &["--replace-after", "5s"]);
     for _ in 0..3 {
-        add(&mut cluster, &["--replace-after", "5s"]);
+        add_node(&mut cluster, &["--replace-after", "5s"]);
     }
     await_members(&cluster, &["n1", "n2", "n3"]);
     cluster.kill(0);
-    until("the successor", s(120), || {
+    poll_until("the successor", s(120), || {
         (await_voters(&cluster, 3) == ["n2", "n3", "n4"]).then_some(())
     });
     cluster.restart(0);
-    until("the founder is a data node", s(60), || {
+    poll_until("the founder is a data node", s(60), || {
         let log = cluster.nodes()[0].log_tail();
         log.contains("joins as a data node").then_some(())
     });
@@ -107,7 +107,7 @@ fn replaced_founder_finds_the_members_at_every_start() {
 
 /// Adds a data node that sends its status reports, but that no other node can connect to.
 fn add_unreachable(cluster: &mut Cluster, flags: &[&str]) {
-    add(cluster, flags);
+    add_node(cluster, flags);
     let index = cluster.nodes().len() - 1;
     let closed = Node::new("unused", cluster.dir()).peer_addr.clone();
     let advertise = ["--advertise-peer-addr".to_owned(), closed];
@@ -123,9 +123,9 @@ fn unreachable_successor_is_passed_over() {
     let flags = ["--replace-after", "5s"];
     let mut cluster = Cluster::start(3, &flags);
     add_unreachable(&mut cluster, &flags);
-    add(&mut cluster, &flags);
+    add_node(&mut cluster, &flags);
     cluster.kill(2);
-    until("the successor", s(120), || {
+    poll_until("the successor", s(120), || {
         (await_voters(&cluster, 3) == ["n1", "n2", "n5"]).then_some(())
     });
 }
@@ -137,7 +137,7 @@ fn member_that_returns_after_its_successor_has_failed_stays() {
     let mut cluster = Cluster::start(3, &flags);
     add_unreachable(&mut cluster, &flags);
     cluster.kill(2);
-    until("the replacement", s(60), || {
+    poll_until("the replacement", s(60), || {
         let listed = run(&cluster, "shard list").stdout;
         listed.contains("moving: n3 to n4").then_some(())
     });

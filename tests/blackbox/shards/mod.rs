@@ -18,7 +18,7 @@ mod survivors;
 
 use serde_json::Value;
 
-use crate::harness::{Cluster, Output, s, until};
+use crate::harness::{Cluster, Output, poll_until, s};
 
 pub fn run(cluster: &Cluster, line: &str) -> Output {
     cluster
@@ -30,12 +30,12 @@ pub fn run(cluster: &Cluster, line: &str) -> Output {
 /// Starts three members, with shard 0 limited to three voters, and adds `data_nodes` data nodes.
 fn start(data_nodes: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(3, &[&["--voters-max", "3"], flags].concat());
-    (0..data_nodes).for_each(|_| drop(add(&mut cluster, flags)));
+    (0..data_nodes).for_each(|_| drop(add_node(&mut cluster, flags)));
     cluster
 }
 
 /// Starts another node, and returns its name.
-pub fn add(cluster: &mut Cluster, flags: &[&str]) -> String {
+pub fn add_node(cluster: &mut Cluster, flags: &[&str]) -> String {
     let name = format!("n{}", cluster.nodes().len() + 1);
     let index = cluster.add(&name);
     let all = cluster.nodes()[index]
@@ -46,14 +46,14 @@ pub fn add(cluster: &mut Cluster, flags: &[&str]) -> String {
     let all = all.collect();
     cluster.node(index).set_flags(all);
     cluster.restart(index);
-    until("the node is ready", s(60), || {
+    poll_until("the node is ready", s(60), || {
         (cluster.nodes()[index].get("/readyz").0 == 200).then_some(())
     });
     name
 }
 
 /// Creates a namespace in a data shard with a queue `q`, and returns the shard.
-pub fn place(cluster: &Cluster, name: &str) -> u64 {
+pub fn create_in_data_shard(cluster: &Cluster, name: &str) -> u64 {
     let created = run(
         cluster,
         &format!("namespace create {name} --partitions 1 --timeout 60s -o json"),
@@ -68,7 +68,7 @@ fn shards(cluster: &Cluster) -> Vec<Value> {
 }
 
 /// The indexes of the nodes that a shard is assigned to.
-fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
+fn assigned_nodes(cluster: &Cluster, shard: u64) -> Vec<usize> {
     let found = shards(cluster)
         .into_iter()
         .find(|one| one["shard"] == shard)
@@ -82,7 +82,7 @@ fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
 }
 
 /// Pauses balancing, and moves a shard to these nodes.
-fn pin(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
+fn pin_shard(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     run(cluster, "cluster rebalance --wait").ok();
     run(cluster, "cluster rebalance --pause").ok();
     move_to(cluster, shard, wanted);
@@ -90,7 +90,7 @@ fn pin(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
 
 pub fn move_to(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     loop {
-        let now = hosts(cluster, shard);
+        let now = assigned_nodes(cluster, shard);
         let from = now.iter().find(|index| !wanted.contains(index));
         let Some((from, to)) = from.zip(wanted.iter().find(|index| !now.contains(index))) else {
             return;
@@ -110,10 +110,10 @@ pub fn move_to(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     }
 }
 
-/// A cluster with balancing paused, and shard 1 on these of its nodes.
+/// Starts a cluster, pauses balancing, and moves shard 1 to the nodes at the indexes `hosts`.
 pub fn with_shard_on(data_nodes: usize, hosts: [usize; 3]) -> Cluster {
     let cluster = start(data_nodes, &[]);
-    pin(&cluster, place(&cluster, "shop"), hosts);
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), hosts);
     cluster
 }
 

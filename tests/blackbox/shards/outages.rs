@@ -5,15 +5,15 @@ use quorate_client::partition_of;
 use serde_json::json;
 
 use super::disasters::wipe;
-use super::{add, pin, place, run, start};
+use super::{add_node, create_in_data_shard, pin_shard, run, start};
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// The queue `q` of `default`, with partition 1 in shard 1, on the data nodes n4 to n6.
 fn start_partitioned_cluster() -> Cluster {
     let cluster = start(3, &[]);
     run(&cluster, "queue create q --partitions 2 --timeout 60s").ok();
-    pin(&cluster, 1, [3, 4, 5]);
+    pin_shard(&cluster, 1, [3, 4, 5]);
     cluster
 }
 
@@ -29,7 +29,7 @@ fn commands_name_the_shard_that_is_down() {
     }
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
     let api = Curl::new(&cluster.nodes()[0].http_addr);
-    until("no quorum", s(60), || {
+    poll_until("no quorum", s(60), || {
         (api.get("/v1/shards")["shards"][1]["tolerance"] == -1).then_some(())
     });
     let runtime = runtime();
@@ -39,7 +39,7 @@ fn commands_name_the_shard_that_is_down() {
             .block_on(client.namespaces().leaderless_shards("default"))
             .is_ok_and(|it| it == [1])
     };
-    until("no leader with a majority", s(60), || {
+    poll_until("no leader with a majority", s(60), || {
         is_leaderless().then_some(())
     });
     let key = (0..)
@@ -104,17 +104,17 @@ fn commands_name_the_shard_that_is_down() {
 fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
     let mut cluster = start(0, &[]);
     for name in ["shop", "bank"] {
-        place(&cluster, name);
+        create_in_data_shard(&cluster, name);
     }
     // The new node has no replica, so its disk space is known only from its status reports.
     let volume = rustix::fs::statvfs(cluster.dir()).expect("the volume");
     let reserve = (volume.f_blocks * volume.f_frsize - (1 << 20)).to_string();
-    add(&mut cluster, &["--disk-reserve", &reserve]);
+    add_node(&mut cluster, &["--disk-reserve", &reserve]);
     let is_blocked = || {
         Some(run(&cluster, "cluster rebalance --wait").ok().stdout)
             .filter(|it| it.contains("blocked"))
     };
-    let plan = until("a reason", s(60), is_blocked);
+    let plan = poll_until("a reason", s(60), is_blocked);
     assert!(
         plan.contains("n4 has 0 MiB of disk space") && !plan.contains("is balanced"),
         "{plan}"
@@ -125,7 +125,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
         .timeout(s(300))
         .start();
     let reason = "no node can take the replica of n3: n4 has 0 MiB of disk space";
-    until("the reason", s(60), || {
+    poll_until("the reason", s(60), || {
         removal.error_output().contains(reason).then_some(())
     });
     assert!(run(&cluster, "shard list").ok().stdout.contains(reason));
@@ -136,7 +136,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
             .iter()
             .any(|node| node.get("/metrics").1.contains(sample))
     };
-    until("the metric", s(60), || has_sample().then_some(()));
+    poll_until("the metric", s(60), || has_sample().then_some(()));
 
     // Once n4 is removed as well, the shards shrink and the blocked removal can finish.
     run(&cluster, "cluster remove n4").ok();
@@ -154,7 +154,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
 fn queue_that_a_restored_partition_lacks_is_reported_with_its_repair() {
     let mut cluster = start_partitioned_cluster();
     (3..6).for_each(|index| wipe(&mut cluster, index));
-    until("an empty shard", s(60), || {
+    poll_until("an empty shard", s(60), || {
         (run(&cluster, "shard refound 1 --on n1").code == 0).then_some(())
     });
     let repair = "run `quorate queue update q --partitions 2`";
@@ -206,10 +206,10 @@ fn queue_that_only_partition_0_lacks_is_reported_with_its_repair() {
     )
     .ok();
     run(&cluster, "queue create q --partitions 2 --namespace shop").ok();
-    pin(&cluster, 1, [3, 4, 5]);
+    pin_shard(&cluster, 1, [3, 4, 5]);
     super::move_to(&cluster, 2, [0, 1, 2]);
     (3..6).for_each(|index| wipe(&mut cluster, index));
-    until("an empty shard", s(60), || {
+    poll_until("an empty shard", s(60), || {
         (run(&cluster, "shard refound 1 --on n1").code == 0).then_some(())
     });
     let repair = "run `quorate queue create q --partitions 2`";
@@ -218,7 +218,7 @@ fn queue_that_only_partition_0_lacks_is_reported_with_its_repair() {
             .ok()
             .stderr
     };
-    let stderr = until("a warning", s(60), || {
+    let stderr = poll_until("a warning", s(60), || {
         Some(list()).filter(|stderr| !stderr.is_empty())
     });
     assert!(

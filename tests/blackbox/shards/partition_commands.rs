@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_client::{Quotas, Reason, partition_of};
 use serde_json::{Value, json};
 
-use super::{add, pin, run, shards, start};
+use super::{add_node, pin_shard, run, shards, start};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, runtime, s};
 
@@ -272,7 +272,7 @@ fn each_partition_has_its_own_key_value_store() {
             "json",
         ])
         .start();
-    let held = crate::harness::until("a delivery", s(60), || {
+    let held = crate::harness::poll_until("a delivery", s(60), || {
         serde_json::from_str::<Value>(holder.output().lines().next()?).ok()
     });
     assert_eq!(
@@ -506,10 +506,10 @@ fn export_and_import_preserve_partition_counts_and_shard_placement() {
 #[test]
 fn an_unavailable_partition_is_reported_and_not_counted_as_empty() {
     let mut cluster = start(0, &[]);
-    (0..3).for_each(|_| drop(add(&mut cluster, &[])));
+    (0..3).for_each(|_| drop(add_node(&mut cluster, &[])));
     run(&cluster, "queue create q --partitions 2 --timeout 60s").ok();
     run(&cluster, "publish q x --partition 0").ok();
-    pin(&cluster, 1, [3, 4, 5]);
+    pin_shard(&cluster, 1, [3, 4, 5]);
     (3..6).for_each(|index| cluster.kill(index));
     for verb in ["stat q", "peek q", "consumers q"] {
         let failed = run(&cluster, &format!("{verb} --timeout 2s"));

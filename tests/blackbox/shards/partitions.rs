@@ -12,8 +12,8 @@ use quorate_client::{
 };
 use tokio::time::timeout;
 
-use super::{pin, shards, start};
-use crate::harness::{Cluster, runtime, s, until};
+use super::{pin_shard, shards, start};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 fn on_one_node(test: impl AsyncFnOnce(&Cluster, Client)) {
     let cluster = Cluster::start(1, &[]);
@@ -54,7 +54,7 @@ async fn attach(client: &Client, queue: &str) -> Consumer<u32, Json> {
         .expect("a consumer")
 }
 
-async fn next(consumer: &mut Consumer<u32, Json>) -> Delivery<u32> {
+async fn next_delivery(consumer: &mut Consumer<u32, Json>) -> Delivery<u32> {
     timeout(s(60), consumer.next())
         .await
         .expect("a message in time")
@@ -62,8 +62,8 @@ async fn next(consumer: &mut Consumer<u32, Json>) -> Delivery<u32> {
         .expect("a delivery")
 }
 
-async fn take(consumer: &mut Consumer<u32, Json>) -> u32 {
-    let delivery = next(consumer).await;
+async fn receive_and_ack(consumer: &mut Consumer<u32, Json>) -> u32 {
+    let delivery = next_delivery(consumer).await;
     let value = delivery.value;
     delivery.ack().await.expect("it is held");
     value
@@ -134,7 +134,7 @@ fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions
 
         let mut consumer = attach(&client.partition(1), "q").await;
         for value in 10..=12 {
-            assert_eq!(take(&mut consumer).await, value);
+            assert_eq!(receive_and_ack(&mut consumer).await, value);
         }
         waiting.await.expect("no panic").expect("it has arrived");
         until_counts(&client, 1, 0).await;
@@ -182,7 +182,10 @@ fn full_queue_does_not_delay_messages_routed_by_subject_to_another_queue() {
             .commit()
             .await
             .expect("the other queue has room");
-        assert_eq!(take(&mut attach(&client, "other").await).await, 3);
+        assert_eq!(
+            receive_and_ack(&mut attach(&client, "other").await).await,
+            3
+        );
     });
 }
 
@@ -230,11 +233,17 @@ fn full_queue_does_not_delay_messages_that_an_exchange_routes_to_another_queue()
         via("amq.direct", "other", 3)
             .await
             .expect("the other queue has room");
-        assert_eq!(take(&mut attach(&client, "other").await).await, 3);
+        assert_eq!(
+            receive_and_ack(&mut attach(&client, "other").await).await,
+            3
+        );
         assert!(!blocked.is_finished(), "it was answered before it arrived");
         let mut consumer = attach(&client, "q").await;
         assert_eq!(
-            [take(&mut consumer).await, take(&mut consumer).await],
+            [
+                receive_and_ack(&mut consumer).await,
+                receive_and_ack(&mut consumer).await
+            ],
             [1, 2]
         );
     });
@@ -267,13 +276,13 @@ fn dead_letters_of_every_partition_reach_an_unpartitioned_queue() {
             publish(client.clone(), partition, partition)
                 .await
                 .expect("a receipt");
-            let delivery = next(&mut consumer).await;
+            let delivery = next_delivery(&mut consumer).await;
             assert_eq!(delivery.partition(), Some(partition));
             delivery
                 .settle(Outcome::park("broken"))
                 .await
                 .expect("it is held");
-            assert_eq!(take(&mut dead).await, partition);
+            assert_eq!(receive_and_ack(&mut dead).await, partition);
         }
         assert_eq!(
             client
@@ -298,7 +307,7 @@ fn transaction_that_publishes_to_an_unknown_queue_is_rejected_without_effect() {
             .expect("a queue");
         publish(client.clone(), 1, 7).await.expect("a receipt");
         let mut consumer = attach(&client, "q").await;
-        let delivery = next(&mut consumer).await;
+        let delivery = next_delivery(&mut consumer).await;
         let step = |to: &str| {
             client
                 .transaction()
@@ -316,7 +325,10 @@ fn transaction_that_publishes_to_an_unknown_queue_is_rejected_without_effect() {
             .await
             .expect("the lease is still held");
         assert_eq!(length_and_in_transit(&client).await, (0, 0));
-        assert_eq!(take(&mut attach(&client, "invoices").await).await, 8);
+        assert_eq!(
+            receive_and_ack(&mut attach(&client, "invoices").await).await,
+            8
+        );
     });
 }
 
@@ -335,7 +347,7 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
             .await
     };
     rt.block_on(create_gone(&client)).expect("a queue");
-    pin(&cluster, 1, [2, 3, 4]);
+    pin_shard(&cluster, 1, [2, 3, 4]);
     let mut consumer = rt.block_on(attach(&client, "q"));
     [3, 4].into_iter().for_each(|index| cluster.kill(index));
 
@@ -349,21 +361,21 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
         Start::Latest,
     ));
     assert_matches!(created, Err(Error::Unknown { .. }));
-    until("partition 0 has it", s(60), || has(2));
+    poll_until("partition 0 has it", s(60), || has(2));
     // If these three subscription changes reached a partition out of order, `brief` would be left
     // behind there.
     let subscriptions = client.subscriptions("q");
     drop(rt.spawn(async move { subscriptions.delete("brief").await }));
-    until("partition 0 has deleted it", s(60), || has(1));
+    poll_until("partition 0 has deleted it", s(60), || has(1));
     let subscriptions = client.subscriptions("q");
     let audit = rt.spawn(async move {
         subscriptions
             .create("audit", &settings, Start::Latest)
             .await
     });
-    until("partition 0 has the next", s(60), || has(2));
+    poll_until("partition 0 has the next", s(60), || has(2));
     drop(rt.block_on(impatient.queues().delete("gone")));
-    until("partition 0 has deleted it", s(60), || {
+    poll_until("partition 0 has deleted it", s(60), || {
         rt.block_on(client.queues().partitions("gone")).err()
     });
     // Recreating the queue must fail until its deletion has reached partition 1, or new messages
@@ -380,7 +392,7 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
         publish(client.clone(), 0, 1)
             .await
             .expect("partition 0 is available");
-        assert_eq!(take(&mut consumer).await, 1);
+        assert_eq!(receive_and_ack(&mut consumer).await, 1);
         impatient
             .queues()
             .stat("q", "default")
@@ -399,7 +411,7 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
             .expect("no panic")
             .expect("every partition has it");
         relayed.await.expect("no panic").expect("it has arrived");
-        assert_eq!(take(&mut consumer).await, 11);
+        assert_eq!(receive_and_ack(&mut consumer).await, 11);
         create_gone(&client).await.expect("the name is free");
         let all = client
             .partition(1)
@@ -462,7 +474,7 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
         let mut consumer = consumer.expect("a consumer");
         let mut seen = BTreeSet::new();
         while seen.len() <= all.len() {
-            let delivery = next(&mut consumer).await;
+            let delivery = next_delivery(&mut consumer).await;
             let n = delivery.value;
             let home = if n == all.end {
                 1023

@@ -1,11 +1,11 @@
-//! Tests messages that are relayed through partition 0, or have no key, while one partition is full
-//! or down.
+//! Tests two kinds of message while one partition is full or down: messages that are relayed
+//! through partition 0, and messages without a key.
 
 use serde_json::json;
 
-use super::{pin, run, start};
+use super::{pin_shard, run, start};
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, s, until};
+use crate::harness::{Cluster, poll_until, s};
 
 /// Starts a cluster in which the queue `mail` is full in partition 1, and does not exist in
 /// partition 3.
@@ -101,7 +101,7 @@ fn namespace_deletion_names_the_missing_queue_that_messages_wait_for() {
         "x\n"
     );
     run(&cluster, "queue delete mail --yes").ok();
-    until("the deletion", s(30), || {
+    poll_until("the deletion", s(30), || {
         (run(&cluster, "namespace delete shop").stderr.is_empty()).then_some(())
     });
 }
@@ -114,7 +114,7 @@ fn messages_without_a_key_avoid_a_partition_whose_shard_is_down() {
         "namespace update default --partitions 2 --timeout 60s",
     )
     .ok();
-    pin(&cluster, 1, [0, 3, 4]);
+    pin_shard(&cluster, 1, [0, 3, 4]);
     for queue in ["first", "second"] {
         run(&cluster, &format!("queue create {queue} --partitions 2")).ok();
     }

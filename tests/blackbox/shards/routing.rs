@@ -6,16 +6,16 @@ use quorate_proto::{REDIRECT_HEADER, SHARD_HEADER, v1};
 use serde_json::json;
 use tonic_types::StatusExt as _;
 
-use super::{has_replica, pin, place, run, shards, start, with_shard_on};
+use super::{create_in_data_shard, has_replica, pin_shard, run, shards, start, with_shard_on};
 use crate::harness::curl::Curl;
-use crate::harness::{Cluster, Command, runtime, s, until};
+use crate::harness::{Cluster, Command, poll_until, runtime, s};
 
 #[test]
 fn http_and_grpc_requests_work_through_a_node_without_a_replica_of_the_shard() {
     let cluster = start(1, &[]);
-    let shard = place(&cluster, "shop");
-    pin(&cluster, shard, [1, 2, 3]);
-    until("n1 deletes its replica", s(30), || {
+    let shard = create_in_data_shard(&cluster, "shop");
+    pin_shard(&cluster, shard, [1, 2, 3]);
+    poll_until("n1 deletes its replica", s(30), || {
         (!has_replica(&cluster, 0, shard)).then_some(())
     });
     run(&cluster, "queue create q").ok();
@@ -66,8 +66,8 @@ fn http_and_grpc_requests_work_through_a_node_without_a_replica_of_the_shard() {
 #[test]
 fn plain_grpc_client_must_send_the_correct_shard_header() {
     let cluster = start(1, &[]);
-    let shard = place(&cluster, "shop");
-    pin(&cluster, shard, [1, 2, 3]);
+    let shard = create_in_data_shard(&cluster, "shop");
+    pin_shard(&cluster, shard, [1, 2, 3]);
     runtime().block_on(async {
         let mut kv = KvClient::connect(format!("http://{}", cluster.nodes()[0].client_addr))
             .await
@@ -116,7 +116,7 @@ fn namespace_recreated_in_another_shard_does_not_reuse_message_positions() {
             .json()["last_position"]
             .as_u64()
     };
-    let shard = place(&cluster, "shop");
+    let shard = create_in_data_shard(&cluster, "shop");
     let rt = runtime();
     let first = publish();
     assert_eq!(
@@ -144,7 +144,7 @@ fn namespace_recreated_in_another_shard_does_not_reuse_message_positions() {
         [0]
     );
     assert_eq!(
-        place(&cluster, "bank"),
+        create_in_data_shard(&cluster, "bank"),
         shard,
         "an empty shard is used again"
     );
@@ -162,7 +162,10 @@ fn new_namespaces_share_existing_shards_once_the_shard_limit_is_reached() {
         "{}",
         first.stderr
     );
-    assert_eq!(["b", "c", "d"].map(|name| place(&cluster, name)), [2, 1, 2]);
+    assert_eq!(
+        ["b", "c", "d"].map(|name| create_in_data_shard(&cluster, name)),
+        [2, 1, 2]
+    );
     let file = cluster.file("all.yaml", run(&cluster, "export").ok().stdout);
     let other = Cluster::start(1, &[]);
     run(&other, &format!("import {file}")).ok();

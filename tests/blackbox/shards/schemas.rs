@@ -1,5 +1,5 @@
-//! Tests that a partition validates messages against the schema of a queue that it does not store,
-//! while partition 0 is down.
+//! Tests schema validation while partition 0 is down. A partition must validate messages even for a
+//! queue that it does not store.
 
 use quorate_client::Reason;
 

@@ -3,9 +3,9 @@
 use quorate_client::{Message, SplitState};
 use serde_json::json;
 
-use super::{add, place, run, start};
+use super::{add_node, create_in_data_shard, run, start};
 use crate::harness::ports::free_addr;
-use crate::harness::{Cluster, Load, Stall, runtime, s, until};
+use crate::harness::{Cluster, Load, Stall, poll_until, runtime, s};
 
 fn shard_of(cluster: &Cluster, name: &str) -> serde_json::Value {
     let shown = run(cluster, &format!("namespace show {name} -o json"));
@@ -35,8 +35,8 @@ fn busy_namespace_moves_twice_and_survives_a_restart() {
     load.verify(&cluster);
 }
 
-/// The slow node holds up only the new shard, not the shard being split. Unless the writer is
-/// throttled, it changes rows faster than they can be copied to the new shard.
+/// One node has a slow disk, which delays the split's new shard but not its source shard. Unless
+/// the writer is throttled, it changes rows faster than they can be copied to the new shard.
 #[test]
 #[ignore = "full tier: waits a minute for a slow disk"]
 fn writer_is_slowed_until_the_copy_catches_up() {
@@ -45,7 +45,7 @@ fn writer_is_slowed_until_the_copy_catches_up() {
     const MESSAGES_MAX: usize = 256;
 
     let mut cluster = Cluster::start(1, &["--voters-max", "1"]);
-    let data_node = add(&mut cluster, &[]);
+    let data_node = add_node(&mut cluster, &[]);
     let stall = Stall::build();
     let slow_syncs = vec![("STALL_MS".into(), "200".into())];
     cluster.kill(1);
@@ -86,7 +86,7 @@ fn writer_is_slowed_until_the_copy_catches_up() {
             }
         }
     });
-    until("the namespace has moved", s(60), || {
+    poll_until("the namespace has moved", s(60), || {
         (shard_of(&cluster, "shop") == 1).then_some(())
     });
     assert_eq!(cluster.stat("q", "length"), published as u64);
@@ -98,7 +98,7 @@ fn stalled_split_refuses_quota_changes_and_writes_nothing() {
     let slow = ["--voters-max=1", "--snapshot-rate=1MiB"];
     let mut cluster = Cluster::start(1, &slow);
     for _ in 0..3 {
-        add(&mut cluster, &slow);
+        add_node(&mut cluster, &slow);
     }
     run(&cluster, "cluster rebalance --pause").ok();
     let create = "queue create q --partitions 2 --shards 1 --compression none";
@@ -118,7 +118,7 @@ fn stalled_split_refuses_quota_changes_and_writes_nothing() {
         let begun = admin.split_shard(&names, &nodes, false).await;
         begun.expect("the split begins");
     });
-    until("the copy", s(60), || {
+    poll_until("the copy", s(60), || {
         let listed = run(&cluster, "shard list").stdout;
         listed.contains("to copy").then_some(())
     });
@@ -179,7 +179,7 @@ fn namespace_moves_with_all_its_partitions_and_only_once() {
 #[test]
 fn impossible_splits_are_refused() {
     let cluster = Cluster::start(1, &[]);
-    place(&cluster, "shop");
+    create_in_data_shard(&cluster, "shop");
     run(&cluster, "namespace create mail").ok();
     for (arguments, cause) in [
         ("default", "always stays in shard 0"),
@@ -202,8 +202,8 @@ fn impossible_splits_are_refused() {
 #[test]
 fn split_refuses_a_node_that_kafka_clients_cannot_reach() {
     let mut cluster = Cluster::start(1, &["--voters-max", "1", "--kafka-addr", &free_addr()]);
-    add(&mut cluster, &["--kafka-addr", &free_addr()]);
-    add(&mut cluster, &[]);
+    add_node(&mut cluster, &["--kafka-addr", &free_addr()]);
+    add_node(&mut cluster, &[]);
     run(&cluster, "namespace create shop").ok();
     for nodes in ["", " --to n1,n2,n3"] {
         let refused = run(&cluster, &format!("shard split shop{nodes}")).stderr;
@@ -219,7 +219,7 @@ fn split_refuses_a_node_that_kafka_clients_cannot_reach() {
     flags.extend(["--kafka-addr".into(), free_addr()]);
     cluster.node(2).set_flags(flags);
     cluster.restart(2);
-    until("the split", s(60), || {
+    poll_until("the split", s(60), || {
         (run(&cluster, "shard split shop").code == 0).then_some(())
     });
     assert_eq!(shard_of(&cluster, "shop"), 1);
@@ -229,11 +229,11 @@ fn split_refuses_a_node_that_kafka_clients_cannot_reach() {
 fn member_without_kafka_gives_up_shard_0() {
     let mut cluster = Cluster::start(1, &[]);
     for _ in 0..2 {
-        add(&mut cluster, &["--kafka-addr", &free_addr()]);
+        add_node(&mut cluster, &["--kafka-addr", &free_addr()]);
     }
     // Create a data shard, because the placement planner runs only once there is one.
-    place(&cluster, "shop");
-    until("a leader with a Kafka listener", s(60), || {
+    create_in_data_shard(&cluster, "shop");
+    poll_until("a leader with a Kafka listener", s(60), || {
         (cluster.leader() != 0).then_some(())
     });
 }
@@ -259,14 +259,14 @@ fn series_of_splits_causes_one_scheduled_backup() {
         let paths = files.map(|file| file.path().display().to_string());
         Vec::from_iter(paths.filter(|path| path.ends_with(".backup")))
     };
-    let first = until("the first backup", s(60), || backups().pop());
+    let first = poll_until("the first backup", s(60), || backups().pop());
     for name in ["shop", "mail"] {
         run(&cluster, &format!("namespace create {name}")).ok();
     }
     for name in ["shop", "mail"] {
         run(&cluster, &format!("shard split {name}")).ok();
     }
-    let second = until("another backup", s(120), || {
+    let second = poll_until("another backup", s(120), || {
         backups().into_iter().find(|path| *path != first)
     });
     let verified = run(&cluster, &format!("backup verify {second}")).ok();
@@ -287,7 +287,7 @@ fn partition_0_leaves_shard_0_after_the_other_partitions() {
 #[test]
 fn queue_is_not_partitioned_into_a_shard_that_is_down() {
     let mut cluster = Cluster::start(1, &["--voters-max", "1"]);
-    add(&mut cluster, &[]);
+    add_node(&mut cluster, &[]);
     run(&cluster, "queue create other --partitions 2 --shards 1").ok();
     run(&cluster, "queue create q --order key").ok();
     run(&cluster, "shard split default@1 --to n1,n2").ok();

@@ -1,8 +1,8 @@
 //! Tests that recoveries and restores keep every replica's data that has survived.
 
 use super::disasters::wipe;
-use super::{add, pin, place, run, shards, start};
-use crate::harness::{Cluster, s, until};
+use super::{add_node, create_in_data_shard, pin_shard, run, shards, start};
+use crate::harness::{Cluster, poll_until, s};
 
 /// Runs `cluster recover plan`, applies its recommendation, and returns the plan.
 fn recover(cluster: &Cluster, flags: &str) -> String {
@@ -26,7 +26,7 @@ fn until_voters(cluster: &Cluster, count: usize) {
                 .is_some_and(|nodes| nodes.len() == count)
             && first["tolerance"] == (count - 1) / 2
     };
-    until("the members of shard 0", s(90), || {
+    poll_until("the members of shard 0", s(90), || {
         has(&shards(cluster)[0]).then_some(())
     });
 }
@@ -43,14 +43,14 @@ fn first_body(cluster: &Cluster, namespace: &str) -> String {
 #[test]
 fn survivors_of_shard_0_rejoin_with_their_data_shards() {
     let mut cluster = Cluster::start(3, &["--voters-max", "0"]);
-    (0..3).for_each(|_| drop(add(&mut cluster, &[])));
-    pin(&cluster, place(&cluster, "shop"), [0, 1, 4]);
-    let bank = place(&cluster, "bank");
+    (0..3).for_each(|_| drop(add_node(&mut cluster, &[])));
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [0, 1, 4]);
+    let bank = create_in_data_shard(&cluster, "bank");
     super::move_to(&cluster, bank, [0, 1, 5]);
     for name in ["shop", "bank"] {
         run(&cluster, &format!("publish q {name} --namespace {name}")).ok();
     }
-    cluster.converge();
+    cluster.await_convergence();
     // n3 and n4 hold no data shard. n6 is down during the recovery.
     [0, 1]
         .into_iter()
@@ -83,8 +83,8 @@ fn survivors_of_shard_0_rejoin_with_their_data_shards() {
 #[test]
 fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
     let mut cluster = start(3, &[]);
-    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
-    cluster.converge();
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [3, 4, 5]);
+    cluster.await_convergence();
     cluster.kill(3);
     run(&cluster, "publish q late --namespace shop").ok();
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
@@ -96,7 +96,7 @@ fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
 
     cluster.restart(4);
     let aside = cluster.nodes()[4].data_dir.join("shards/1.aside-1");
-    until("the replica is set aside", s(60), || {
+    poll_until("the replica is set aside", s(60), || {
         aside.exists().then_some(())
     });
     for flag in ["", " --shard 1"] {
@@ -112,8 +112,8 @@ fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
 fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_down() {
     for recovers_again in [false, true] {
         let mut cluster = start(3, &[]);
-        pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
-        cluster.converge();
+        pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [3, 4, 5]);
+        cluster.await_convergence();
         run(&cluster, "cluster rebalance --pause").ok();
         [4, 5].into_iter().for_each(|index| cluster.kill(index));
         recover(&cluster, " --shard 1");
@@ -127,12 +127,12 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
             let only = format!("--endpoint http://{}", cluster.nodes()[4].client_addr);
             let transfer = format!("cluster transfer-leader {name} --shard 1 {only}");
             // Retry, because a leadership transfer is refused if the other node is slow to answer.
-            until("a transfer", s(120), || {
+            poll_until("a transfer", s(120), || {
                 (run(&cluster, &transfer).code == 0).then_some(())
             });
         }
         let plan = || run(&cluster, "cluster recover plan --shard 1").stdout;
-        until("they have the catalogue", s(60), || {
+        poll_until("they have the catalogue", s(60), || {
             plan().contains("lack the shard's last").then_some(())
         });
         assert_ne!(
@@ -149,7 +149,7 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         let superseded = if recovers_again { 3..4 } else { 4..6 };
         for node in &cluster.nodes()[superseded] {
             let aside = node.data_dir.join("shards/1.aside-1");
-            until("the replica is set aside", s(60), || {
+            poll_until("the replica is set aside", s(60), || {
                 aside.exists().then_some(())
             });
             let inspect = format!("inspect {} --namespace shop --queue q", aside.display());
@@ -168,8 +168,8 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
 #[test]
 fn recovered_data_shard_serves_only_after_shard_0_has_recorded_that() {
     let mut cluster = Cluster::start(3, &[]);
-    place(&cluster, "shop");
-    cluster.converge();
+    create_in_data_shard(&cluster, "shop");
+    cluster.await_convergence();
     [1, 2].into_iter().for_each(|index| cluster.kill(index));
     assert!(recover(&cluster, " --shard 1").contains("Recover shard 0 first"));
     assert_ne!(
@@ -184,11 +184,11 @@ fn recovered_data_shard_serves_only_after_shard_0_has_recorded_that() {
 #[test]
 fn unrecorded_recovery_gives_way_to_the_majority_that_has_served_since() {
     let mut cluster = Cluster::start(3, &[]);
-    place(&cluster, "shop");
-    cluster.converge();
+    create_in_data_shard(&cluster, "shop");
+    cluster.await_convergence();
     [1, 2].into_iter().for_each(|index| cluster.kill(index));
     recover(&cluster, " --shard 1");
-    until("the recovery", s(60), || {
+    poll_until("the recovery", s(60), || {
         cluster.nodes()[0]
             .log_tail()
             .contains("only member")
@@ -200,10 +200,10 @@ fn unrecorded_recovery_gives_way_to_the_majority_that_has_served_since() {
     run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
     cluster.restart(0);
     let aside = cluster.nodes()[0].data_dir.join("shards/1.aside-1");
-    until("the replica is set aside", s(60), || {
+    poll_until("the replica is set aside", s(60), || {
         aside.exists().then_some(())
     });
-    until("three voters", s(60), || {
+    poll_until("three voters", s(60), || {
         (shards(&cluster)[1]["tolerance"] == 1).then_some(())
     });
     assert_eq!(first_body(&cluster, "shop"), "late\n");
@@ -213,7 +213,7 @@ fn unrecorded_recovery_gives_way_to_the_majority_that_has_served_since() {
 fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
     for recovers_again in [false, true] {
         let mut cluster = Cluster::start(3, &[]);
-        cluster.converge();
+        cluster.await_convergence();
         [1, 2].into_iter().for_each(|index| cluster.kill(index));
         recover(&cluster, "");
         run(&cluster, "queue create first --timeout 60s").ok();
@@ -239,17 +239,17 @@ fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
 #[test]
 fn recovered_shard_has_a_quorum_and_its_nodes_are_removed_one_by_one() {
     let mut cluster = start(3, &[]);
-    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [3, 4, 5]);
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
     recover(&cluster, " --shard 1");
-    until("a quorum of one", s(60), || {
+    poll_until("a quorum of one", s(60), || {
         (shards(&cluster)[1]["tolerance"] == 0).then_some(())
     });
     run(&cluster, "cluster status").ok();
     for name in ["n4", "n5", "n6"] {
         run(&cluster, &format!("cluster remove {name} --timeout 60s")).ok();
     }
-    until("three voters", s(60), || {
+    poll_until("three voters", s(60), || {
         (shards(&cluster)[1]["tolerance"] == 1).then_some(())
     });
 }
@@ -257,12 +257,12 @@ fn recovered_shard_has_a_quorum_and_its_nodes_are_removed_one_by_one() {
 #[test]
 fn replaced_replica_that_is_the_last_one_is_recovered() {
     let mut cluster = start(3, &[]);
-    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [3, 4, 5]);
     run(&cluster, "publish q last --namespace shop").ok();
     let leads = || run(&cluster, "cluster transfer-leader n4 --shard 1").code == 0;
-    until("n4 has the message", s(60), || leads().then_some(()));
+    poll_until("n4 has the message", s(60), || leads().then_some(()));
     cluster.kill(3);
-    until("a new leader", s(60), || {
+    poll_until("a new leader", s(60), || {
         shards(&cluster)[1]["leader"].is_string().then_some(())
     });
     super::move_to(&cluster, 1, [2, 4, 5]);
@@ -270,7 +270,7 @@ fn replaced_replica_that_is_the_last_one_is_recovered() {
         .into_iter()
         .for_each(|index| wipe(&mut cluster, index));
     cluster.restart(3);
-    until("its report", s(60), || {
+    poll_until("its report", s(60), || {
         (cluster.nodes()[3].get("/readyz").0 == 200).then_some(())
     });
     for name in ["n1", "n4"] {
@@ -278,7 +278,7 @@ fn replaced_replica_that_is_the_last_one_is_recovered() {
     }
     let plan = recover(&cluster, " --shard 1");
     assert!(plan.contains("n4 had been replaced"), "{plan}");
-    assert!(super::hosts(&cluster, 1).contains(&3));
+    assert!(super::assigned_nodes(&cluster, 1).contains(&3));
     assert_eq!(first_body(&cluster, "shop"), "last\n");
 }
 
@@ -286,16 +286,16 @@ fn replaced_replica_that_is_the_last_one_is_recovered() {
 fn waiting_for_balance_includes_missing_replicas_while_it_is_paused() {
     let mut cluster = Cluster::start(1, &[]);
     for name in ["a", "b", "c"] {
-        place(&cluster, name);
+        create_in_data_shard(&cluster, name);
     }
     run(&cluster, "cluster rebalance --pause").ok();
-    (0..2).for_each(|_| drop(add(&mut cluster, &[])));
+    (0..2).for_each(|_| drop(add_node(&mut cluster, &[])));
     let has_all_nodes = || {
         shards(&cluster)[0]["nodes"]
             .as_array()
             .is_some_and(|nodes| nodes.len() == 3)
     };
-    until("the new nodes", s(60), || has_all_nodes().then_some(()));
+    poll_until("the new nodes", s(60), || has_all_nodes().then_some(()));
     let result = run(&cluster, "cluster rebalance --wait -o json")
         .ok()
         .json();
@@ -309,13 +309,13 @@ fn waiting_for_balance_includes_missing_replicas_while_it_is_paused() {
 #[test]
 fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
     let mut cluster = Cluster::start(3, &["--voters-max", "0"]);
-    cluster.converge();
+    cluster.await_convergence();
     cluster.kill(0);
-    (0..2).for_each(|_| drop(add(&mut cluster, &[])));
+    (0..2).for_each(|_| drop(add_node(&mut cluster, &[])));
     run(&cluster, "queue create q").ok();
     // Wait until all five nodes vote. With n1 and n2 down, a majority then needs all three other
     // nodes, so each of them stores the next message.
-    until("five voters", s(60), || {
+    poll_until("five voters", s(60), || {
         (shards(&cluster)[0]["tolerance"] == 1).then_some(())
     });
     wipe(&mut cluster, 1);
@@ -349,7 +349,7 @@ fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
 #[test]
 fn new_pod_keeps_the_data_that_a_recovery_left_out() {
     let mut cluster = Cluster::start(3, &[]);
-    cluster.converge();
+    cluster.await_convergence();
     [1, 2].into_iter().for_each(|index| cluster.kill(index));
     recover(&cluster, "");
     run(&cluster, "queue create q").ok();
@@ -383,8 +383,8 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
 #[test]
 fn data_node_that_was_removed_while_it_was_down_rejoins_in_a_new_pod() {
     let mut cluster = start(1, &[]);
-    pin(&cluster, place(&cluster, "shop"), [0, 1, 3]);
-    cluster.converge();
+    pin_shard(&cluster, create_in_data_shard(&cluster, "shop"), [0, 1, 3]);
+    cluster.await_convergence();
     cluster.kill(3);
     run(&cluster, "cluster remove n4").ok();
     cluster
@@ -400,7 +400,7 @@ fn data_node_that_was_removed_while_it_was_down_rejoins_in_a_new_pod() {
 #[test]
 fn repeated_restore_keeps_the_replicas_that_the_directory_had() {
     let mut cluster = Cluster::start(1, &[]);
-    place(&cluster, "shop");
+    create_in_data_shard(&cluster, "shop");
     let file = cluster.path("all.backup");
     run(&cluster, &format!("cluster backup {file}")).ok();
     cluster.kill(0);
@@ -429,14 +429,14 @@ fn repeated_restore_keeps_the_replicas_that_the_directory_had() {
 #[test]
 fn leader_that_a_recovery_left_out_rejoins() {
     let mut cluster = Cluster::start(3, &[]);
-    cluster.converge();
+    cluster.await_convergence();
     let leader = cluster.leader();
     cluster.kill((leader + 1) % 3);
     cluster.nodes()[leader].freeze();
     let survivor = &cluster.nodes()[(leader + 2) % 3];
     let only = format!(" --endpoint http://{} --timeout 60s", survivor.client_addr);
     let has_no_leader = || run(&cluster, &format!("cluster recover plan{only}")).code == 0;
-    until("a plan", s(60), || has_no_leader().then_some(()));
+    poll_until("a plan", s(60), || has_no_leader().then_some(()));
     recover(&cluster, &only);
     run(&cluster, &format!("queue create q{only}")).ok();
 

@@ -12,7 +12,7 @@ use quorate_client::{Client, Error};
 use serde_json::Value;
 
 use crate::harness::root;
-use crate::harness::{Cluster, S3, runtime, s, until};
+use crate::harness::{Cluster, S3, poll_until, runtime, s};
 
 fn number(value: &Value) -> u64 {
     value
@@ -25,7 +25,7 @@ fn data_dir_of(cluster: &Cluster, index: usize) -> String {
 }
 
 /// Creates the queue `ballast` and fills it with about `megabytes` MB.
-pub fn ballast(cluster: &Cluster, megabytes: usize) {
+pub fn create_ballast(cluster: &Cluster, megabytes: usize) {
     cluster
         .quorate(&["queue", "create", "ballast", "--compression", "none"])
         .ok();
@@ -73,13 +73,13 @@ fn backup_taken_under_load_restores_a_consistent_state() {
     for name in ["left", "right", "fenced"] {
         cluster.quorate(&["queue", "create", name]).ok();
     }
-    ballast(&cluster, 2);
+    create_ballast(&cluster, 2);
     let runtime = runtime();
     let acknowledged = Arc::<AtomicU64>::default();
     let file = cluster.path("backup");
     let load = runtime.spawn(publish_counter(cluster.client(s(30)), acknowledged.clone()));
     let reach = |n| {
-        until("load", s(60), || {
+        poll_until("load", s(60), || {
             Some(acknowledged.load(Ordering::SeqCst)).filter(|now| *now >= n)
         })
     };
@@ -117,7 +117,7 @@ fn backup_taken_under_load_restores_a_consistent_state() {
                 && restored["cluster_id"] != made["cluster_id"]
         );
         cluster.start_all();
-        cluster.converge();
+        cluster.await_convergence();
         cluster.quorate(&["cluster", "transfer-leader"]).ok();
         let [left, right] =
             ["left", "right"].map(|name| cluster.quorate(&["read", name, "--body"]).ok().stdout);
@@ -154,7 +154,7 @@ fn backup_taken_under_load_restores_a_consistent_state() {
 #[test]
 fn failed_backup_or_restore_never_looks_complete() {
     let mut cluster = Cluster::start(1, &[]);
-    ballast(&cluster, 6);
+    create_ballast(&cluster, 6);
     let file = cluster.path("backup");
     let dir = data_dir_of(&cluster, 0);
     cluster.quorate(&["cluster", "backup", &file]).ok();
@@ -171,7 +171,7 @@ fn failed_backup_or_restore_never_looks_complete() {
     let slow = cluster
         .command(&["cluster", "backup", &file, "--rate", "64KiB"])
         .start();
-    until("the second backup to begin", s(30), || {
+    poll_until("the second backup to begin", s(30), || {
         is_partial(&cluster).then_some(())
     });
     assert_eq!(cluster.node(0).stop(), 0);
@@ -287,12 +287,12 @@ fn new_cluster_starts_from_a_scheduled_s3_backup() {
     let s3 = S3::start();
     (0..3).for_each(|index| cluster.node(index).set_env(s3.env()));
     cluster.start_all();
-    ballast(&cluster, 9); // more than one part
+    create_ballast(&cluster, 9); // more than one part
     cluster.quorate(&["cluster", "transfer-leader"]).ok();
-    let earlier = until("a backup", s(60), || {
+    let earlier = poll_until("a backup", s(60), || {
         Some(s3.keys()).filter(|keys| !keys.is_empty())
     });
-    until("two later ones in the place of those", s(120), || {
+    poll_until("two later ones in the place of those", s(120), || {
         let keys = s3.keys();
         (keys.len() == 2 && keys.iter().all(|key| !earlier.contains(key))).then_some(())
     });
@@ -360,9 +360,9 @@ fn a_scheduled_backup_that_fails_is_counted_and_tried_again() {
             .1
             .contains("quorate_failed_backups_total 0")
     };
-    until("a failure", s(30), || has_failed().then_some(()));
+    poll_until("a failure", s(30), || has_failed().then_some(()));
     fs::create_dir(&folder).expect("the folder");
-    let made = until("a backup", s(30), || {
+    let made = poll_until("a backup", s(30), || {
         let mut paths = fs::read_dir(&folder)
             .ok()?
             .flatten()

@@ -51,7 +51,7 @@ fn queue_with_mixed_compression_keeps_its_messages_after_a_crash_or_restore() {
 
     cluster.kill_all();
     cluster.start_all();
-    cluster.converge();
+    cluster.await_convergence();
     let backup = cluster.path("backup");
     run(&cluster, &format!("cluster backup {backup}"));
     assert!(std::fs::metadata(&backup).expect("a backup").len() < sizes[3].0 * 3 / 4);

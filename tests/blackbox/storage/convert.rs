@@ -15,7 +15,7 @@ use crate::harness::{Cluster, root, runtime};
 /// Unpacks into `old/` three data directories written by release `1b0962f`. `how` says how that
 /// cluster ended: `stopped`, `killed`, or `refused` (killed after a command that exceeds today's
 /// limits).
-pub fn unpack(how: &str, dir: &Path) -> PathBuf {
+pub fn unpack_old_cluster(how: &str, dir: &Path) -> PathBuf {
     let archive = root().join(format!("tests/blackbox/golden/lmdb-{how}.tar.gz"));
     assert!(
         Command::new("tar")
@@ -69,7 +69,7 @@ async fn start_with_fixture_clock(node: &crate::harness::Node) -> Node {
 fn converting_legacy_data_preserves_message_states() {
     for how in ["stopped", "killed"] {
         let mut cluster = Cluster::prepare(1, &[]);
-        let old = unpack(how, cluster.dir());
+        let old = unpack_old_cluster(how, cluster.dir());
         let listing = || {
             Command::new("ls")
                 .args(["-lR", "--full-time"])
@@ -113,7 +113,7 @@ fn converting_legacy_data_preserves_message_states() {
 #[test]
 fn converting_legacy_data_is_refused_if_it_could_lose_writes() {
     let mut cluster = Cluster::prepare(3, &["--rejoin"]);
-    let old = unpack("refused", cluster.dir());
+    let old = unpack_old_cluster("refused", cluster.dir());
     convert(&cluster, &["n1", "n1"], &[]).fails(1, &["1 of the 3 voters", "--allow-minority"]);
     convert(&cluster, &["n1", "n2"], &[])
         .fails(1, &["not stopped cleanly", "start the old release once"]);

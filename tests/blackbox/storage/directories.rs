@@ -1,10 +1,10 @@
-//! Tests startup checks on data directories, addresses and bootstrap lists, and a full state
-//! database.
+//! Tests the startup checks on data directories, addresses and bootstrap lists. Also tests a full
+//! state database.
 
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{Cluster, Node, identity, orders, s, until};
+use crate::harness::{Cluster, Node, identity, orders, poll_until, s};
 
 /// Starts a stopped node and asserts that it exits with code 1 and prints every string in
 /// `expected`.
@@ -74,11 +74,11 @@ fn node_with_another_clusters_directory_cannot_join() {
 
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
-    let term = cluster.converge()[0].term;
+    let term = cluster.await_convergence()[0].term;
     let replaced = if cluster.leader() == 2 {
         assert_eq!(cluster.node(2).stop(), 0, "hand over first");
         cluster.restart(2);
-        cluster.converge()[0].term
+        cluster.await_convergence()[0].term
     } else {
         term
     };
@@ -87,7 +87,7 @@ fn node_with_another_clusters_directory_cannot_join() {
     cluster.node(2).data_dir = stolen.path().join("n3");
     cluster.node(2).start();
     cluster.quorate(&["publish", "q", "m"]).ok();
-    until(
+    poll_until(
         "the others to hear of it and stay as they are",
         s(20),
         || {
@@ -112,7 +112,7 @@ fn node_with_another_clusters_directory_cannot_join() {
     }
     cluster.node(2).data_dir = data_dir;
     cluster.restart(2);
-    cluster.converge();
+    cluster.await_convergence();
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn fill_and_drain(lines: &str) {
         .ok();
     let input = cluster.file("many.jsonl", lines);
     let mut stored = 0;
-    until("a publish that is refused for want of room", s(120), || {
+    poll_until("a publish that is refused for want of room", s(120), || {
         let publish = cluster.quorate(&[
             "publish",
             "q",
@@ -295,7 +295,7 @@ fn fill_and_drain(lines: &str) {
         .timeout(s(120))
         .run()
         .ok();
-    until("room again", s(60), || {
+    poll_until("room again", s(60), || {
         (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
     });
     assert_eq!(cluster.stat("q", "length"), 1);
@@ -313,12 +313,12 @@ fn leader_reports_and_outlives_a_follower_that_returns_with_an_old_disk() {
     cluster.restart(follower);
     let leader = cluster.leader();
     cluster.quorate(&["publish", "q", "a"]).ok();
-    cluster.converge();
+    cluster.await_convergence();
     cluster.kill(follower);
     fs::remove_dir_all(&current).expect("it is removed");
     fs::rename(&old, &current).expect("it is moved");
     cluster.node(follower).start();
-    until("the leader's report", s(30), || {
+    poll_until("the leader's report", s(30), || {
         let log = cluster.node(leader).log_tail();
         log.contains("its disk lost data").then_some(())
     });

@@ -4,14 +4,14 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::harness::{Cluster, SmallVolume, Stall, s, until};
+use crate::harness::{Cluster, SmallVolume, Stall, poll_until, s};
 use crate::overload::bounds::anonymous_memory;
 
 const MIB: u64 = 1 << 20;
 
 /// Removes a directory that is still being written to.
 pub fn remove(dir: &std::path::Path) {
-    until("the directory to be gone", s(10), || {
+    poll_until("the directory to be gone", s(10), || {
         let _ = fs::remove_dir_all(dir);
         (!dir.exists()).then_some(())
     });
@@ -24,7 +24,7 @@ fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "before"]).ok();
-    cluster.converge();
+    cluster.await_convergence();
     let leader = cluster.leader();
     remove(&cluster.nodes()[leader].data_dir);
     let ended = cluster.node(leader).wait_exit(s(5));
@@ -98,7 +98,7 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
             .ok();
         // The log drops purged data only when space runs low, so the first rejection may be
         // temporary. Keep publishing to fill that space too.
-        let [publish, create] = until(
+        let [publish, create] = poll_until(
             "8 MB stored, and then refusals of a publish and a new queue",
             s(120),
             || {
@@ -132,7 +132,7 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
             .ok();
         fail_first_message(&cluster, "failing goes on");
         cluster.quorate(&["queue", "purge", "q"]).ok();
-        until("room again", s(60), || {
+        poll_until("room again", s(60), || {
             (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
         });
         assert!(
@@ -177,10 +177,10 @@ fn nodes_survive_their_disk_being_filled_by_another_process() {
     );
     volume.free_space();
     cluster.restart(follower);
-    until("room again", s(60), || {
+    poll_until("room again", s(60), || {
         (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
     });
-    cluster.converge();
+    cluster.await_convergence();
     let received = cluster
         .quorate(&["receive", "q", "--count", "1", "--body"])
         .ok();
@@ -274,7 +274,7 @@ fn memory_stays_bounded_when_a_disk_hangs_under_load() {
         cluster
             .quorate(&["queue", "create", "after", "--timeout", "30s"])
             .ok();
-        cluster.converge();
+        cluster.await_convergence();
     }
 }
 
@@ -309,7 +309,7 @@ fn node_with_a_hung_disk_can_be_stopped() {
 fn node_waiting_for_peers_can_be_stopped() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.node(0).start();
-    until("the wait", s(20), || {
+    poll_until("the wait", s(20), || {
         cluster
             .node(0)
             .log_tail()
@@ -370,7 +370,7 @@ fn deleting_queues_frees_space_in_a_full_state_database() {
         }
         assert!(client.queues().list().await.expect("a list").is_empty());
     });
-    until("room again", s(60), || {
+    poll_until("room again", s(60), || {
         (cluster.quorate(&["queue", "create", "again"]).code == 0).then_some(())
     });
     assert_eq!(cluster.node(0).stop(), 0);

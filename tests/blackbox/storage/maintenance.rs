@@ -5,11 +5,11 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::harness::{Cluster, runtime, s, until};
-use crate::storage::backups::ballast;
+use crate::harness::{Cluster, poll_until, runtime, s};
+use crate::storage::backups::create_ballast;
 
-/// The files in the subdirectories of `dir` whose names start with `part`.
-fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
+/// Lists the files in each subdirectory of `dir` that has a name starting with `part`.
+fn files_in_subdirs(dir: &Path, part: &str) -> Vec<PathBuf> {
     let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let parts = list(dir).filter(|entry| entry.file_name().to_string_lossy().starts_with(part));
     parts
@@ -25,7 +25,7 @@ fn state_disk_mib(cluster: &Cluster) -> Vec<u64> {
         .nodes()
         .iter()
         .map(|node| {
-            files(&node.data_dir, "state-")
+            files_in_subdirs(&node.data_dir, "state-")
                 .into_iter()
                 .map(bytes)
                 .sum::<u64>()
@@ -35,7 +35,7 @@ fn state_disk_mib(cluster: &Cluster) -> Vec<u64> {
 }
 
 fn wait_for_all(cluster: &Cluster, figure: &str, holds: impl Fn(u64) -> bool) {
-    until(figure, s(90), || {
+    poll_until(figure, s(90), || {
         let status = cluster
             .quorate(&["cluster", "status", "-o", "json"])
             .lines();
@@ -117,7 +117,7 @@ fn compaction_frees_disk_space_while_the_cluster_serves_traffic() {
     );
     cluster.kill_all();
     cluster.start_all();
-    cluster.converge();
+    cluster.await_convergence();
     assert_eq!(
         cluster.quorate(&["read", "q", "--body"]).ok().stdout,
         "kept\n"
@@ -149,7 +149,7 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
             .len(),
         3
     );
-    cluster.converge();
+    cluster.await_convergence();
     let rotten = cluster.follower();
     let name = cluster.nodes()[rotten].name.clone();
     let dir = cluster.nodes()[rotten].data_dir.clone();
@@ -157,7 +157,7 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
     cluster
         .quorate(&["cluster", "scrub", &name])
         .fails(1, &["MEMBER_UNFIT", "corrupt"]);
-    until("the node to end", s(30), || {
+    poll_until("the node to end", s(30), || {
         (!cluster.node(rotten).is_running()).then_some(())
     });
     cluster.node(rotten).reap();
@@ -170,14 +170,14 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
         .start_expecting_exit()
         .fails(1, &["was moved to"]);
     cluster.restart(rotten);
-    cluster.converge();
+    cluster.await_convergence();
     cluster.quorate(&["cluster", "scrub", &name]).ok();
 }
 
 #[test]
 fn scrub_stops_blocking_compaction_once_its_client_gives_up() {
     let cluster = Cluster::start(1, &[]);
-    ballast(&cluster, 5);
+    create_ballast(&cluster, 5);
     let members = cluster.client(s(30)).cluster();
     let runtime = runtime();
     let waited =
@@ -188,15 +188,16 @@ fn scrub_stops_blocking_compaction_once_its_client_gives_up() {
             .block_on(members.compact("n1"))
             .is_err_and(|error| error.to_string().contains("busy"))
     );
-    until("a compaction", s(30), || {
+    poll_until("a compaction", s(30), || {
         runtime.block_on(members.compact("n1")).ok()
     });
 }
 
-/// Flips a bit in every occurrence of `bytes` in the first MiB of each matching file.
+/// Flips a bit in every occurrence of `bytes` in the first MiB of each file that
+/// [`files_in_subdirs`] finds.
 fn flip_bit(dir: &Path, part: &str, bytes: &[u8]) {
     let mut found = 0;
-    for path in files(dir, part) {
+    for path in files_in_subdirs(dir, part) {
         let file = fs::File::options()
             .read(true)
             .write(true)
@@ -282,7 +283,7 @@ fn offline_inspection_reads_past_corruption() {
 #[test]
 fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);
-    ballast(&cluster, 6);
+    create_ballast(&cluster, 6);
     // A restored node has no log to replay, so a new member needs a snapshot.
     let file = cluster.path("backup");
     let dir = cluster.nodes()[0].data_dir.display().to_string();
@@ -306,6 +307,6 @@ fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
             .len(),
         2
     );
-    cluster.converge();
+    cluster.await_convergence();
     assert!(began.elapsed() > s(5), "{:?}", began.elapsed());
 }

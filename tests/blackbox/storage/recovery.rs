@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{Cluster, orders, s, until};
+use crate::harness::{Cluster, orders, poll_until, s};
 
 /// Guarantee P10: a follower that is behind the purged log gets a snapshot and ends up with the
 /// same state.
@@ -15,7 +15,7 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     cluster
         .quorate(&["publish", "orders", "--file", &some])
         .ok();
-    cluster.converge();
+    cluster.await_convergence();
     let away = cluster.follower();
     let seen = cluster.replica(away).last;
     assert_eq!(cluster.node(away).stop(), 0, "SIGTERM is an orderly end");
@@ -36,20 +36,20 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     cluster
         .quorate(&["receive", "passing", "--count", "20000"])
         .ok();
-    until(
+    poll_until(
         "the others to purge what the absent node needs",
         s(60),
         || {
-            let others = cluster.purged();
+            let others = cluster.purged_indexes();
             (others.len() == 2 && others.iter().all(|(_, purged)| *purged > seen)).then_some(())
         },
     );
 
     cluster.restart(away);
-    cluster.converge();
+    cluster.await_convergence();
     let name = &cluster.nodes()[away].name;
     let purged = cluster
-        .purged()
+        .purged_indexes()
         .into_iter()
         .find(|(of, _)| of == name)
         .expect("it is listed")
@@ -68,7 +68,7 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     cluster.quorate(&["publish", "orders", "one more"]).ok();
     cluster.kill(leader);
     cluster.restart(other);
-    until("a leader after two deaths", s(30), || {
+    poll_until("a leader after two deaths", s(30), || {
         (cluster.leader() != leader).then_some(())
     });
     let received = cluster
@@ -99,7 +99,7 @@ fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
 
     cluster.restart(lost);
     let name = cluster.nodes()[lost].name.clone();
-    until(
+    poll_until(
         "a vote for the new member, and none for the old",
         s(30),
         || {
@@ -118,7 +118,7 @@ fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
         "it made nobody campaign"
     );
     cluster.quorate(&["publish", "q", "after"]).ok();
-    cluster.converge();
+    cluster.await_convergence();
 
     // The node has all the data: with another node down, it completes the majority.
     let other = (0..3)
@@ -163,7 +163,7 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     );
     cluster.restart(lost);
     let name = cluster.nodes()[lost].name.clone();
-    until("a new id", s(30), || {
+    poll_until("a new id", s(30), || {
         let status = cluster.status();
         let ids: Vec<u64> = status
             .iter()
@@ -172,7 +172,7 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
             .collect();
         (ids == [4]).then_some(())
     });
-    cluster.converge();
+    cluster.await_convergence();
     assert!(
         dir.join("aside-1/identity.a").exists(),
         "the evidence is kept"
@@ -244,5 +244,5 @@ fn leader_transfers_leadership_on_shutdown() {
         .ok();
     assert_ne!(cluster.leader(), leader);
     cluster.restart(leader);
-    cluster.converge();
+    cluster.await_convergence();
 }

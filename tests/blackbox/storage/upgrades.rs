@@ -5,18 +5,18 @@ use std::process::{Command, Stdio};
 use quorate_machine::Versions;
 
 use crate::harness::root;
-use crate::harness::{Cluster, Load, QUORATE, s, until};
-use crate::manual::examples::built;
+use crate::harness::{Cluster, Load, QUORATE, poll_until, s};
+use crate::manual::examples::ensure_built;
 
 fn until_state(cluster: &Cluster, state: &str) {
-    until(state, s(60), || {
+    poll_until(state, s(60), || {
         (cluster.json(&["cluster", "upgrade", "status"])["state"] == state).then_some(())
     });
 }
 
 #[test]
 fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
-    let next = built("next_version").display().to_string();
+    let next = ensure_built("next_version").display().to_string();
     let mut cluster = Cluster::start(3, &[]);
     let load = Load::start(&cluster, &cluster.endpoints());
     let install = |cluster: &mut Cluster, node: usize, program: &str| {
@@ -187,7 +187,7 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
     run(&cluster, "user create a:b --admin --token t").fails(1, &["finalize"]);
     load.measure_gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
     let forwarded = cluster.stat("dead", "length");
-    until("the schedule and the rule go on", s(30), || {
+    poll_until("the schedule and the rule go on", s(30), || {
         (cluster.stat("dead", "length") > forwarded).then_some(())
     });
     run(&cluster, "schedule delete often").ok();
@@ -238,7 +238,7 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
         }
     }
     for target in targets {
-        until("all dead letters", s(120), || {
+        poll_until("all dead letters", s(120), || {
             (cluster.stat(target, "length") >= 4 * MESSAGES).then_some(())
         });
         assert_eq!(cluster.stat(target, "length"), 4 * MESSAGES);
@@ -314,12 +314,12 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
         assert_eq!(cluster.node(node).stop(), 0);
         cluster.node(node).set_program(&[QUORATE]);
         cluster.restart(node);
-        until("the node is ready", s(60), || {
+        poll_until("the node is ready", s(60), || {
             (cluster.nodes()[node].get("/readyz").0 == 200).then_some(())
         });
     }
     let create = format!("namespace create shop --partitions 1 {root}");
-    until("a refusal", s(30), || {
+    poll_until("a refusal", s(30), || {
         run(&cluster, &create)
             .stderr
             .contains("finalize")
@@ -408,8 +408,8 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
             .expect_err("a new name");
         assert_eq!(refused.reason(), Some(&Reason::CrossPartition));
     });
-    // Partition 2 does not have this queue, so messages published from there pass through
-    // partition 0. Some wait in each of the two partitions.
+    // Partition 2 does not have the queue `mail`, so messages published from there pass through
+    // partition 0. Some messages are left waiting in partition 2, and some in partition 0.
     run(&cluster, "queue create mail --partitions 2 --max-length 1").ok();
     run(&cluster, "publish mail full --partition 1").ok();
     let http = Curl::new(&cluster.nodes()[0].http_addr);
@@ -443,7 +443,7 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
 
     runtime.block_on(async {
         for partition in 0..3 {
-            joins::finish(&client.partition((partition + 1) % 3), partition).await;
+            joins::complete_joins(&client.partition((partition + 1) % 3), partition).await;
         }
         assert_eq!(
             joins::receive_continuations(&client, 6).await,
@@ -465,7 +465,7 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
 #[test]
 #[ignore = "full tier: builds a release"]
 fn signal_fails_while_the_shard_of_a_waiter_of_format_version_6_is_down() {
-    use crate::shards::{add, joins, move_to, run};
+    use crate::shards::{add_node, joins, move_to, run};
 
     let old = build_released_binary("63de46c");
     let mut cluster = Cluster::prepare(3, &["--voters-max", "3"]);
@@ -485,7 +485,7 @@ fn signal_fails_while_the_shard_of_a_waiter_of_format_version_6_is_down() {
     run(&cluster, "cluster upgrade finalize").ok();
     until_state(&cluster, "done");
 
-    (0..2).for_each(|_| drop(add(&mut cluster, &[])));
+    (0..2).for_each(|_| drop(add_node(&mut cluster, &[])));
     move_to(&cluster, 1, [0, 3, 4]);
     [3, 4].into_iter().for_each(|node| cluster.kill(node));
     run(&cluster, "signal paid-1 --timeout 5s").fails(4, &["shard 1"]);

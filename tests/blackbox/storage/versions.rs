@@ -1,4 +1,4 @@
-//! Tests that a node exits with an error on formats that it cannot read, using a fake leader from a
+//! Tests that a node exits with an error on formats that it cannot read. A fake leader poses as a
 //! newer release. `upgrades.rs` and the simulator cover mixed-version clusters.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use quorate_raft::transport::{Tcp, Transport};
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 
 /// The exit code of a node that cannot read the cluster's format.
 const UNREADABLE: i32 = 7;
@@ -33,7 +33,7 @@ impl FakeLeader {
     /// returns the follower's index.
     fn replace_leader_of(cluster: &mut Cluster) -> (Self, usize) {
         cluster.quorate(&["queue", "create", "q"]).ok();
-        cluster.converge();
+        cluster.await_convergence();
         let leader = cluster.leader();
         let follower = cluster.follower();
         let name = cluster.nodes()[leader].name.clone();
@@ -95,7 +95,7 @@ impl FakeLeader {
     }
 
     /// Appends one entry at the end of the follower's log and marks it as committed.
-    fn send(&mut self, kind: u32, payload: impl Into<Bytes>) -> Result<(), tonic::Status> {
+    fn append_entry(&mut self, kind: u32, payload: impl Into<Bytes>) -> Result<(), tonic::Status> {
         let id = wire::LogId {
             term: self.term,
             node: self.leader.id,
@@ -141,7 +141,7 @@ impl FakeLeader {
     }
 }
 
-fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
+fn encode_batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
     let commands = verbs.into_iter().map(Into::into).collect();
     Batch {
         format_version,
@@ -164,7 +164,7 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     let later: [(u32, Vec<u8>, &str); 3] = [
         (
             1,
-            batch(99, vec![Op::Tick(Tick {})]),
+            encode_batch(99, vec![Op::Tick(Tick {})]),
             "it has format version 99, but this build supports versions 1 to",
         ),
         (9, Vec::new(), "a kind unknown to this build"),
@@ -172,7 +172,7 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     ];
     for (term, (kind, payload, why)) in (first_term + 1..).zip(later) {
         fake_leader
-            .send(kind, payload)
+            .append_entry(kind, payload)
             .expect_err("it is not taken");
         let ended = cluster.node(follower).wait_exit(s(30));
         ended.fails(
@@ -181,7 +181,7 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
         );
         cluster.node(follower).start();
         let addr = cluster.nodes()[follower].peer_addr.clone();
-        fake_leader = until("the node is back with its log", s(30), || {
+        fake_leader = poll_until("the node is back with its log", s(30), || {
             let transport: Arc<dyn Transport> = Arc::new(Tcp);
             let hello = runtime().block_on(async {
                 peers::client(&transport, &addr)
@@ -206,10 +206,14 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
     fake_leader
-        .send(1, batch(1, vec![Op::Tick(Tick {})]))
+        .append_entry(1, encode_batch(1, vec![Op::Tick(Tick {})]))
         .expect("it is taken");
-    let unknown = [batch(1, Vec::new()), b"\x1a\x03\x9a\x06\x00".to_vec()].concat();
-    let _ = fake_leader.send(1, unknown); // stored, and possibly applied before the response
+    let unknown = [
+        encode_batch(1, Vec::new()),
+        b"\x1a\x03\x9a\x06\x00".to_vec(),
+    ]
+    .concat();
+    let _ = fake_leader.append_entry(1, unknown); // stored, and possibly applied before the response
     let ended = cluster.node(follower).wait_exit(s(30));
     let at = format!(
         "the entry at index {}",
@@ -235,7 +239,7 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
     fake_leader
-        .send(1, batch(1, vec![Op::Tick(Tick {})]))
+        .append_entry(1, encode_batch(1, vec![Op::Tick(Tick {})]))
         .expect("it is taken");
     let theirs = Some(wire::Checkpoint {
         index: fake_leader.last.index,
@@ -247,7 +251,7 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
         committed: Some(fake_leader.last),
         ..fake_leader.heartbeat()
     };
-    until("its end", s(30), || {
+    poll_until("its end", s(30), || {
         let _ = fake_leader
             .runtime
             .block_on(fake_leader.peer.heartbeat(verdict.clone())); // the node may have exited
@@ -281,9 +285,9 @@ fn node_exits_on_an_unsupported_format_version() {
 
     let mut cluster = Cluster::start(3, &[]);
     let (mut fake_leader, follower) = FakeLeader::replace_leader_of(&mut cluster);
-    let _ = fake_leader.send(
+    let _ = fake_leader.append_entry(
         1,
-        batch(
+        encode_batch(
             1,
             vec![Op::RaiseVersion(RaiseVersion {
                 to: OWN + 1,

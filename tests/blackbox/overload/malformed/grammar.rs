@@ -11,7 +11,8 @@ use crate::harness::root;
 
 /// The maximum nesting of generated messages. It exceeds the decoder's limit of 100.
 const DEPTH_MAX: u32 = 120;
-/// Valid and invalid names. They exclude the healthy client's queue and the administrator.
+/// Valid and invalid names for generated requests. They exclude the names of the administrator and
+/// of the healthy client's queue.
 const TEXTS: &[&str] = &[
     "", "a", "a", "b", "b", "orders", "a/b", "..", "-", "A", "ä", "\u{0}", "a\nb", "%s", "default",
     "*", "a*",
@@ -112,14 +113,14 @@ impl Grammar {
 
     /// Generates a request body of one gRPC frame, or several for a stream. Some frame headers are
     /// deliberately wrong.
-    pub fn body(&self, call: &Call, random: &mut SmallRng) -> Vec<u8> {
+    pub fn generate_body(&self, call: &Call, random: &mut SmallRng) -> Vec<u8> {
         let mut body = Vec::new();
         for _ in 0..if call.is_stream {
             random.random_range(1..5)
         } else {
             1
         } {
-            let mut message = self.message(&call.request, 0, random);
+            let mut message = self.generate_message(&call.request, 0, random);
             if random.random_ratio(1, 3) {
                 corrupt(&mut message, random);
             }
@@ -136,7 +137,7 @@ impl Grammar {
         body
     }
 
-    fn message(&self, name: &str, depth: u32, random: &mut SmallRng) -> Vec<u8> {
+    fn generate_message(&self, name: &str, depth: u32, random: &mut SmallRng) -> Vec<u8> {
         let mut message = Vec::new();
         let fields = self.messages.get(name).map_or(&[][..], Vec::as_slice);
         for field in fields {
@@ -148,14 +149,20 @@ impl Grammar {
             // Fields get rarer with depth, so that the recursion ends.
             for _ in 0..times {
                 if random.random_ratio(3, 4 + depth) {
-                    self.field(field, depth, random, &mut message);
+                    self.write_random_field(field, depth, random, &mut message);
                 }
             }
         }
         message
     }
 
-    fn field(&self, field: &Field, depth: u32, random: &mut SmallRng, to: &mut Vec<u8>) {
+    fn write_random_field(
+        &self,
+        field: &Field,
+        depth: u32,
+        random: &mut SmallRng,
+        to: &mut Vec<u8>,
+    ) {
         let is_other_kind = random.random_ratio(1, 100);
         let is_number = matches!(&*field.kind, "uint64" | "uint32" | "bool")
             || self.enums.contains(&field.kind);
@@ -174,7 +181,9 @@ impl Grammar {
             kind if self.messages.contains_key(kind) && random.random_ratio(1, 2000) => {
                 self.deeply_nested_field(field, random)
             }
-            kind if self.messages.contains_key(kind) => self.message(kind, depth + 1, random),
+            kind if self.messages.contains_key(kind) => {
+                self.generate_message(kind, depth + 1, random)
+            }
             _ => (0..*one_of(&[0, 1, 8, 16, 32, 200], random))
                 .map(|_| random.random())
                 .collect(),
@@ -186,7 +195,7 @@ impl Grammar {
 
     /// Nests a field inside itself `DEPTH_MAX` times.
     fn deeply_nested_field(&self, field: &Field, random: &mut SmallRng) -> Vec<u8> {
-        let mut value = self.message(&field.kind, DEPTH_MAX, random);
+        let mut value = self.generate_message(&field.kind, DEPTH_MAX, random);
         for _ in 0..DEPTH_MAX {
             let mut outer = Vec::new();
             write_varint(field.number << 3 | 2, &mut outer);

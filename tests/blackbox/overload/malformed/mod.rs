@@ -23,7 +23,7 @@ use tonic::{Code, Status};
 use tower::{Service as _, ServiceExt as _};
 
 use crate::harness::wire::request;
-use crate::harness::{Cluster, runtime, s, until};
+use crate::harness::{Cluster, poll_until, runtime, s};
 use crate::overload::bounds::{MIB, anonymous_memory};
 use grammar::Grammar;
 
@@ -62,7 +62,7 @@ struct Target {
 
 impl Target {
     /// Claims the next input. Returns `None` if none are left.
-    fn next(&self) -> Option<u64> {
+    fn claim_input(&self) -> Option<u64> {
         self.left
             .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 left.checked_sub(1)
@@ -71,7 +71,7 @@ impl Target {
     }
 
     /// Sends calls until no inputs are left, and counts the outcomes by kind.
-    async fn call(&self, seed: u64) -> BTreeMap<String, u64> {
+    async fn send_calls(&self, seed: u64) -> BTreeMap<String, u64> {
         let mut random = SmallRng::seed_from_u64(seed);
         let is_peer = seed.is_multiple_of(4);
         let calls = self.grammar.calls(if is_peer {
@@ -84,9 +84,9 @@ impl Target {
             .expect("an address")
             .connect_lazy();
         let mut answers = BTreeMap::new();
-        while self.next().is_some() {
+        while self.claim_input().is_some() {
             let call = grammar::one_of(&calls, &mut random);
-            let body = self.grammar.body(call, &mut random);
+            let body = self.grammar.generate_body(call, &mut random);
             let token = if random.random_ratio(1, 20) {
                 "qrt_nobody"
             } else {
@@ -173,7 +173,7 @@ fn spawn_raw_sender(target: Arc<Target>, seed: u64, limit: u64) -> JoinHandle<u6
     std::thread::spawn(move || {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut connections = 0;
-        while connections < limit && target.next().is_some() {
+        while connections < limit && target.claim_input().is_some() {
             raw::send_garbage(&target.ports, &mut random);
             connections += 1;
         }
@@ -211,7 +211,7 @@ fn malformed_input_on_any_port_causes_no_outage_or_memory_growth() {
     let callers: Vec<_> = (1..=CALLERS)
         .map(|seed| {
             let target = target.clone();
-            runtime.spawn(async move { target.call(seed).await })
+            runtime.spawn(async move { target.send_calls(seed).await })
         })
         .collect();
     let client = Client::builder()
@@ -226,12 +226,12 @@ fn malformed_input_on_any_port_causes_no_outage_or_memory_growth() {
     });
 
     let pid = node.pid();
-    until("a tenth of them", s(600), || {
+    poll_until("a tenth of them", s(600), || {
         (target.left.load(Ordering::Relaxed) < inputs / 10 * 9).then_some(())
     });
     let before = anonymous_memory(pid);
     let mut peak = before;
-    until("all of them", s(3000), || {
+    poll_until("all of them", s(3000), || {
         peak = peak.max(anonymous_memory(pid));
         (target.left.load(Ordering::Relaxed) == 0).then_some(())
     });
