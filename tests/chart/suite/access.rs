@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::object_rules::selects;
 
-pub fn example(name: &str) -> Release {
+pub fn example_release(name: &str) -> Release {
     Release::new("rel").values(&root().join(format!("helm/quorate/ci/{name}-values.yaml")))
 }
 
@@ -26,7 +26,7 @@ fn covers(name: &str, host: &str) -> bool {
 
 #[test]
 fn tls_certificate_covers_every_pod_identity_and_client_address() {
-    let objects = example("cert-manager")
+    let objects = example_release("cert-manager")
         .set(&["external.type=", "replicaCount=9"])
         .objects();
     let certificate = only(&objects, "Certificate");
@@ -63,7 +63,9 @@ fn tls_certificate_covers_every_pod_identity_and_client_address() {
             .any(|volume| volume["secret"]["secretName"] == secret),
         "{volumes:?}"
     );
-    let fewer = example("cert-manager").set(&["external.type="]).objects();
+    let fewer = example_release("cert-manager")
+        .set(&["external.type="])
+        .objects();
     assert_eq!(
         only(&fewer, "Certificate"),
         certificate,
@@ -74,7 +76,7 @@ fn tls_certificate_covers_every_pod_identity_and_client_address() {
 /// Kubernetes does not update a file that is mounted with `subPath` when its secret changes.
 #[test]
 fn certificates_are_mounted_without_subpath_so_that_renewals_reach_the_pods() {
-    let objects = example("tls-secret").objects();
+    let objects = example_release("tls-secret").objects();
     let pod = Pod::of(only(&objects, "StatefulSet"), 0);
     let mounts = pod.container("/volumeMounts").as_array().expect("files");
     assert!(
@@ -91,7 +93,7 @@ fn certificates_are_mounted_without_subpath_so_that_renewals_reach_the_pods() {
 
 #[test]
 fn secret_volumes_use_mode_0440_and_the_auth_token_secret_is_optional() {
-    let objects = example("production")
+    let objects = example_release("production")
         .upgrade()
         .set(&["scaleDown.hook=always"])
         .objects();
@@ -133,7 +135,7 @@ fn secret_volumes_use_mode_0440_and_the_auth_token_secret_is_optional() {
 
 #[test]
 fn network_policy_allows_required_traffic() {
-    let objects = example("metrics")
+    let objects = example_release("metrics")
         .upgrade()
         .set(&["scaleDown.hook=always"])
         .objects();
@@ -193,7 +195,7 @@ fn external_clients_get_an_address_that_routes_to_the_pod() {
         let variables = Pod::of(only(objects, "StatefulSet"), 2).variables("10.0.0.2");
         variables["QUORATE_ADVERTISE_CLIENT_ADDR"].clone()
     };
-    let objects = example("cert-manager").objects();
+    let objects = example_release("cert-manager").objects();
     assert_eq!(
         advertised(&objects),
         "rel-quorate-2.queues.example.com:7400"
@@ -253,10 +255,10 @@ fn install_notes_warn_about_insecure_settings() {
         "{open}"
     );
     assert!(open.lines().count() <= 20, "{open}");
-    let closed = notes(example("production"));
+    let closed = notes(example_release("production"));
     assert!(!closed.contains("WARNING"), "{closed}");
-    assert!(notes(example("tls-secret")).contains("until you create an administrator"));
-    assert!(notes(example("single")).contains("lost with it"));
+    assert!(notes(example_release("tls-secret")).contains("until you create an administrator"));
+    assert!(notes(example_release("single")).contains("lost with it"));
     assert!(
         notes(Release::new("rel").set(&["bootstrap.enabled=false"])).contains("will not form one")
     );
@@ -265,7 +267,7 @@ fn install_notes_warn_about_insecure_settings() {
 #[test]
 fn http_api_is_not_exposed_by_default_with_a_load_balancer_or_network_policy() {
     let served_and_exposed = |values: &[&str]| {
-        let objects = example("default").set(values).objects();
+        let objects = example_release("default").set(values).objects();
         let config = find(&objects, "ConfigMap", "rel-quorate")
             .text("/data/quorate.toml")
             .to_owned();
@@ -294,7 +296,7 @@ fn http_api_is_not_exposed_by_default_with_a_load_balancer_or_network_policy() {
 
 #[test]
 fn ingress_routes_the_api_and_all_console_assets() {
-    let objects = example("production").objects();
+    let objects = example_release("production").objects();
     let paths = only(&objects, "Ingress").list("/spec/rules/0/http/paths");
     let files = std::fs::read_dir(root().join("node/console/dist")).expect("the console");
     let served = files

@@ -3,16 +3,20 @@
 use chart::{Pod, Release, find, only};
 use serde_json::{Value, json};
 
-use crate::access::example;
-use crate::nodes::{settings, template};
+use crate::access::example_release;
+use crate::nodes::{node_pod_template, settings};
 
 #[test]
 fn amqp_is_off_by_default() {
-    for release in [Release::new("rel"), example("production")] {
+    for release in [Release::new("rel"), example_release("production")] {
         let text = release.text().expect("objects") + &release.notes().expect("notes");
         assert!(!text.contains("amqp"), "{text}");
     }
-    let settings = settings(&example("amqp").set(&["amqp.enabled=false"]).objects());
+    let settings = settings(
+        &example_release("amqp")
+            .set(&["amqp.enabled=false"])
+            .objects(),
+    );
     assert!(
         !settings.contains_key("amqp-policy"),
         "a node without the port would reject it"
@@ -30,7 +34,7 @@ fn amqp_port_is_5672_without_tls_and_5671_with_tls() {
             "mqtt.enabled=false",
             "stomp.enabled=false",
         ];
-        let release = example(name).set(&only_amqp);
+        let release = example_release(name).set(&only_amqp);
         let objects = release.objects();
         assert_eq!(
             settings(&objects)["amqp-addr"].as_str(),
@@ -64,7 +68,7 @@ fn amqp_port_is_5672_without_tls_and_5671_with_tls() {
 #[test]
 fn mqtt_and_stomp_have_their_usual_ports_without_and_with_tls() {
     for (name, ports) in [("amqp", [1883, 61613]), ("production", [8883, 61614])] {
-        let release = example(name).set(&["mqtt.enabled=true", "stomp.enabled=true"]);
+        let release = example_release(name).set(&["mqtt.enabled=true", "stomp.enabled=true"]);
         let objects = release.objects();
         let allowed = only(&objects, "NetworkPolicy").list("/spec/ingress/0/ports");
         for (protocol, port) in ["mqtt", "stomp"].into_iter().zip(ports) {
@@ -84,7 +88,7 @@ fn mqtt_and_stomp_have_their_usual_ports_without_and_with_tls() {
 
 #[test]
 fn amqp_policies_are_mounted_and_changing_them_restarts_the_nodes() {
-    let objects = example("amqp").objects();
+    let objects = example_release("amqp").objects();
     let files = Pod::of(only(&objects, "StatefulSet"), 0).files(&objects);
     let text = &files[settings(&objects)["amqp-policy"].as_str().expect("a path")];
     let file: Value = serde_json::from_str(text).expect("JSON");
@@ -94,9 +98,12 @@ fn amqp_policies_are_mounted_and_changing_them_restarts_the_nodes() {
         "not 1e+06"
     );
 
-    let changed = example("amqp").set(&["amqp.policies[0].priority=1"]);
-    assert_ne!(template(&changed), template(&example("amqp")));
-    let both = example("amqp")
+    let changed = example_release("amqp").set(&["amqp.policies[0].priority=1"]);
+    assert_ne!(
+        node_pod_template(&changed),
+        node_pod_template(&example_release("amqp"))
+    );
+    let both = example_release("amqp")
         .set(&["config.amqp-policy=/own.json"])
         .text()
         .expect_err("two files");

@@ -4,7 +4,7 @@ use chart::{Object, Release, only};
 use serde_json::json;
 
 /// The pod template of the nodes, and the pods of the hooks.
-fn pods(values: &[&str]) -> (Object, [Object; 2]) {
+fn render_pods(values: &[&str]) -> (Object, [Object; 2]) {
     let objects = Release::new("rel")
         .upgrade()
         .set(&["scaleDown.hook=always"])
@@ -16,7 +16,7 @@ fn pods(values: &[&str]) -> (Object, [Object; 2]) {
 
 #[test]
 fn helm_hook_pods_have_their_own_resource_requests_and_limits() {
-    let (_, hooks) = pods(&[
+    let (_, hooks) = render_pods(&[
         "resources.requests.cpu=4",
         "hooks.resources.limits.memory=1Gi",
     ]);
@@ -31,7 +31,7 @@ fn helm_hook_pods_have_their_own_resource_requests_and_limits() {
 
 #[test]
 fn helm_hook_pods_inherit_scheduling_constraints_except_anti_affinity() {
-    let (node, hooks) = pods(&[
+    let (node, hooks) = render_pods(&[
         "nodeSelector.pool=queues",
         "tolerations[0].key=queues",
         "priorityClassName=important",

@@ -3,8 +3,8 @@
 use chart::{Object, Pod, Release, find, only};
 use serde_json::json;
 
-use crate::access::example;
-use crate::nodes::{settings, template};
+use crate::access::example_release;
+use crate::nodes::{node_pod_template, settings};
 
 const INTERNAL: &str = "rel-quorate-1.rel-quorate-headless.default.svc.cluster.local:9092";
 
@@ -18,13 +18,13 @@ fn advertised_addresses(objects: &[Object]) -> String {
 fn kafka_is_off_by_default() {
     for release in [
         Release::new("rel"),
-        example("production"),
-        example("cert-manager"),
+        example_release("production"),
+        example_release("cert-manager"),
     ] {
         let text = release.text().expect("objects") + &release.notes().expect("notes");
         assert!(!text.to_lowercase().contains("kafka"), "{text}");
     }
-    let text = example("kafka")
+    let text = example_release("kafka")
         .set(&["kafka.enabled=false"])
         .text()
         .expect("objects");
@@ -36,7 +36,7 @@ fn kafka_is_off_by_default() {
 
 #[test]
 fn internal_listener_advertises_the_name_of_the_pod() {
-    let release = example("production").set(&["kafka.enabled=true"]);
+    let release = example_release("production").set(&["kafka.enabled=true"]);
     let objects = release.objects();
     assert_eq!(
         settings(&objects)["kafka-addr"].as_str(),
@@ -71,7 +71,7 @@ fn internal_listener_advertises_the_name_of_the_pod() {
 
 #[test]
 fn external_listener_advertises_the_node_port_of_the_pod() {
-    let objects = example("kafka").objects();
+    let objects = example_release("kafka").objects();
     assert_eq!(
         settings(&objects)["kafka-addr"].as_str(),
         Some("0.0.0.0:9092,0.0.0.0:9094")
@@ -92,17 +92,17 @@ fn external_listener_advertises_the_node_port_of_the_pod() {
         for_clients,
         &json!([{ "port": "client" }, { "port": "kafka" }, { "port": "kafka-external" }])
     );
-    let larger = example("kafka").set(&["replicaCount=5"]);
+    let larger = example_release("kafka").set(&["replicaCount=5"]);
     assert_eq!(
-        template(&larger),
-        template(&example("kafka")),
+        node_pod_template(&larger),
+        node_pod_template(&example_release("kafka")),
         "scaling restarts no node"
     );
 }
 
 #[test]
 fn certificate_covers_the_advertised_load_balancers() {
-    let objects = example("cert-manager")
+    let objects = example_release("cert-manager")
         .set(&["kafka.enabled=true,kafka.external=true"])
         .objects();
     assert_eq!(
@@ -142,7 +142,10 @@ fn kafka_settings_that_cannot_work_are_rejected() {
         ("config.kafka-addr=:9092", "'kafka-addr' not allowed"),
         ("config.kafka-partitions=1025", "maximum"),
     ] {
-        let printed = example("kafka").set(&[value]).text().expect_err(value);
+        let printed = example_release("kafka")
+            .set(&[value])
+            .text()
+            .expect_err(value);
         assert!(printed.contains(words), "{value}: {printed}");
     }
 }

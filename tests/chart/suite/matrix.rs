@@ -63,7 +63,7 @@ fn helm_lint_passes() {
 }
 
 /// Renders every example as an upgrade, so that the scale-down hook is included.
-fn render(name: &str, version: &str) -> Vec<(String, Vec<Object>)> {
+fn render_examples(name: &str, version: &str) -> Vec<(String, Vec<Object>)> {
     let all = examples().into_iter().map(|example| {
         let release = Release::new(name).on(version).values(&example).upgrade();
         let release = release.set(&["scaleDown.hook=always"]);
@@ -82,11 +82,11 @@ fn render(name: &str, version: &str) -> Vec<(String, Vec<Object>)> {
     all.collect()
 }
 
-fn check(tools: &Tools, version: &str) -> usize {
+fn validate_examples(tools: &Tools, version: &str) -> usize {
     let mut schemas = Schemas::of(tools, version);
     let mut wrong = Vec::new();
     let mut count = 0;
-    for (what, objects) in NAMES.iter().flat_map(|name| render(name, version)) {
+    for (what, objects) in NAMES.iter().flat_map(|name| render_examples(name, version)) {
         count += objects.len();
         for object in &objects {
             let errors = schemas.errors(object);
@@ -97,7 +97,7 @@ fn check(tools: &Tools, version: &str) -> usize {
             );
         }
         wrong.extend(
-            object_rules::errors(&objects)
+            object_rules::find_violations(&objects)
                 .iter()
                 .map(|error| format!("{what}: {error}")),
         );
@@ -115,7 +115,8 @@ fn check(tools: &Tools, version: &str) -> usize {
 fn every_object_is_valid_for_kubernetes() {
     let tools = tools();
     let counts: Vec<usize> = thread::scope(|scope| {
-        let running = VERSIONS.map(|version| scope.spawn(move || check(tools, version)));
+        let running =
+            VERSIONS.map(|version| scope.spawn(move || validate_examples(tools, version)));
         running.map(|one| one.join().expect("a version")).into()
     });
     assert!(counts.iter().all(|count| *count > 300), "{counts:?}");
@@ -129,7 +130,7 @@ fn every_release_name_yields_valid_object_names() {
             .set(&["external.type=NodePort"])
             .objects();
         assert_eq!(
-            object_rules::errors(&objects),
+            object_rules::find_violations(&objects),
             Vec::<String>::new(),
             "{name}"
         );

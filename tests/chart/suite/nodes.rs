@@ -9,7 +9,7 @@ fn node_stateful_set(release: &Release) -> Object {
     only(&release.objects(), "StatefulSet").clone()
 }
 
-pub fn template(release: &Release) -> Value {
+pub fn node_pod_template(release: &Release) -> Value {
     node_stateful_set(release).at("/spec/template").clone()
 }
 
@@ -26,7 +26,7 @@ pub fn settings(objects: &[Object]) -> toml::Table {
 #[test]
 fn server_config_changes_restart_pods_but_scaling_and_service_changes_do_not() {
     let release = Release::new("rel");
-    let before = template(&release);
+    let before = node_pod_template(&release);
     let quiet = [
         "replicaCount=5",
         "bootstrap.enabled=false",
@@ -41,7 +41,7 @@ fn server_config_changes_restart_pods_but_scaling_and_service_changes_do_not() {
     ];
     for value in quiet {
         assert_eq!(
-            template(&release.clone().set(&[value])),
+            node_pod_template(&release.clone().set(&[value])),
             before,
             "{value} restarts every node"
         );

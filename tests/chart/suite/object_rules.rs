@@ -6,7 +6,7 @@ use chart::Object;
 use serde_json::Value;
 
 /// Returns the rule violations in a release's objects, including hooks.
-pub fn errors(objects: &[Object]) -> Vec<String> {
+pub fn find_violations(objects: &[Object]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut seen = BTreeSet::new();
     for object in objects {

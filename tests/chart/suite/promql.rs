@@ -18,7 +18,8 @@ const RULES: &str = "helm/quorate/rules/quorate.yaml";
 const DASHBOARDS: &str = "helm/quorate/dashboards";
 const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/service/src/metrics/table.rs";
-/// The page whose Metrics section lists the relays' metrics, which no node serves.
+/// The page that documents the relays' metrics in its Metrics section. Nodes do not serve those
+/// metrics.
 const RELAY_METRICS: &str = "docs/outbox.md";
 
 fn read(name: &str) -> String {
@@ -26,7 +27,7 @@ fn read(name: &str) -> String {
 }
 
 /// The files of a directory, by their names without the extension.
-fn files(dir: &str, extension: &str) -> BTreeMap<String, PathBuf> {
+fn files_by_stem(dir: &str, extension: &str) -> BTreeMap<String, PathBuf> {
     let entries = fs::read_dir(root().join(dir))
         .expect(dir)
         .map(|entry| entry.expect("an entry").path());
@@ -64,7 +65,7 @@ fn dashboards() -> BTreeMap<String, Object> {
     let parse = |path: &Path| {
         serde_json::from_str(&fs::read_to_string(path).expect("a file")).expect("JSON")
     };
-    files(DASHBOARDS, "json")
+    files_by_stem(DASHBOARDS, "json")
         .into_iter()
         .map(|(name, path)| (name, Object(parse(&path))))
         .collect()
@@ -129,9 +130,9 @@ fn every_referenced_metric_is_documented() {
     let mut of_relays = metric_names_in(section.expect("the metrics of relays"));
     // A runbook queries this SQL table.
     of_relays.insert("quorate_outbox");
-    let pages = files(PAGES, "md")
+    let pages = files_by_stem(PAGES, "md")
         .into_values()
-        .chain(files(DASHBOARDS, "json").into_values());
+        .chain(files_by_stem(DASHBOARDS, "json").into_values());
     let mut unknown = Vec::new();
     for path in pages.chain([root().join(RULES)]) {
         let text = fs::read_to_string(&path).expect("a file");
@@ -151,7 +152,7 @@ fn every_referenced_metric_is_documented() {
 fn every_alert_has_a_runbook_and_a_test_case() {
     let alerts = alerts();
     let index = read(&format!("{PAGES}/README.md"));
-    let pages = files(PAGES, "md")
+    let pages = files_by_stem(PAGES, "md")
         .into_keys()
         .filter(|name| name != "README");
     assert_eq!(
@@ -295,7 +296,8 @@ fn input_series(job: &str, (changes, _): &Case) -> Vec<Value> {
         .collect()
 }
 
-/// Each case is a separate job. They are evaluated in two groups: the few long cases, and the rest.
+/// Each test case is a separate Prometheus job. The few long cases are evaluated in one group, and
+/// the rest in another.
 #[test]
 #[ignore = "full tier: needs promtool"]
 fn each_alert_fires_and_resolves() {

@@ -1,4 +1,4 @@
-//! Checks the chart's versions, and the README's values table, which is generated from comments.
+//! Checks the chart's versions and the README's values table. The table is generated from comments.
 
 use std::fmt::Write as _;
 use std::fs;

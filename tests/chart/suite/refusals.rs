@@ -2,7 +2,7 @@
 
 use chart::Release;
 
-/// A value as `--set` takes it, and words that the message must have.
+/// Invalid values in the syntax of `helm --set`, each with words that Helm's error must contain.
 const INVALID_VALUES: [(&str, &[&str]); 59] = [
     ("replicas=5", &["replicas", "not allowed"]),
     ("replicaCount=2", &["replicaCount is 2", "1, 3, 5, 7, 9"]),

@@ -6,7 +6,7 @@ use std::fs;
 use chart::{Object, Pod, Release, copy_chart, find, only, root};
 use serde_json::json;
 
-use crate::access::example;
+use crate::access::example_release;
 use crate::object_rules::selects;
 
 const DIR: &str = "/etc/quorate/relay";
@@ -16,7 +16,7 @@ const PUSH: &str = "rel-quorate-push-invoices";
 const SMALLEST: &str =
     "relays.outbox.a.urlSecret=db,relays.push.a.queue=q,relays.push.a.url=http://a";
 
-/// Values that are added to [`SMALLEST`], and words that the message must have.
+/// Invalid values to add to [`SMALLEST`], each with words that Helm's error must contain.
 const INVALID_VALUES: [(&str, &str); 15] = [
     ("relays.pull.a.queue=q", "'pull' not allowed"),
     ("relays.outbox.My_Shop.urlSecret=db", "'My_Shop'"),
@@ -44,7 +44,7 @@ const INVALID_VALUES: [(&str, &str); 15] = [
     ),
 ];
 
-fn relay(objects: &[Object], name: &str) -> Pod {
+fn relay_pod(objects: &[Object], name: &str) -> Pod {
     Pod::of(find(objects, "Deployment", name), 0)
 }
 
@@ -65,7 +65,7 @@ fn secret_files(pod: &Pod) -> BTreeMap<String, String> {
 }
 
 /// The arguments and variables, with the source of each secret file in place of its path.
-fn command(pod: &Pod) -> (String, BTreeMap<String, String>) {
+fn resolve_command(pod: &Pod) -> (String, BTreeMap<String, String>) {
     let files = secret_files(pod);
     let resolve = |text: String| {
         files
@@ -83,7 +83,8 @@ fn command(pod: &Pod) -> (String, BTreeMap<String, String>) {
 
 #[test]
 fn outbox_relay_reads_its_database_and_credentials_from_secrets() {
-    let (arguments, variables) = command(&relay(&example("relays").objects(), OUTBOX));
+    let (arguments, variables) =
+        resolve_command(&relay_pod(&example_release("relays").objects(), OUTBOX));
     assert_eq!(
         arguments,
         "outbox run --http-addr=0.0.0.0:7410 --postgres-password-file=shop-database-password/password"
@@ -104,8 +105,8 @@ fn outbox_relay_reads_its_database_and_credentials_from_secrets() {
 
 #[test]
 fn push_relay_reads_its_credentials_from_secrets_and_outlasts_its_requests() {
-    let pod = relay(&example("relays").objects(), PUSH);
-    let (arguments, variables) = command(&pod);
+    let pod = relay_pod(&example_release("relays").objects(), PUSH);
+    let (arguments, variables) = resolve_command(&pod);
     assert_eq!(
         arguments,
         "push --sub=invoices --request-timeout=120s --http-addr=0.0.0.0:7410 \
@@ -118,18 +119,18 @@ fn push_relay_reads_its_credentials_from_secrets_and_outlasts_its_requests() {
     );
     assert_eq!(pod.stop_seconds(), (0, 135));
 
-    let hidden = example("relays").set(&[
+    let hidden = example_release("relays").set(&[
         "relays.push.invoices.url=",
         "relays.push.invoices.urlSecret=hook",
         "relays.push.invoices.urlKey=uri",
     ]);
-    let variables = relay(&hidden.objects(), PUSH).variables("");
+    let variables = relay_pod(&hidden.objects(), PUSH).variables("");
     assert_eq!(variables["QUORATE_PUSH_TO"], "hook/uri");
 }
 
 #[test]
 fn relays_get_neither_the_key_of_the_nodes_nor_the_token_of_the_administrator() {
-    let objects = example("relays")
+    let objects = example_release("relays")
         .values(&root().join("helm/quorate/ci/openshift-values.yaml"))
         .set(&[
             "tls.clientCaSecret=clients",
@@ -138,11 +139,11 @@ fn relays_get_neither_the_key_of_the_nodes_nor_the_token_of_the_administrator() 
         ])
         .objects();
     for name in [OUTBOX, PUSH] {
-        let pod = relay(&objects, name);
+        let pod = relay_pod(&objects, name);
         let mut shared = secret_files(&pod);
         shared.retain(|_, source| source.starts_with("quorate-"));
         assert_eq!(Vec::from_iter(shared.values()), ["quorate-tls/ca.crt"]);
-        let (_, variables) = command(&pod);
+        let (_, variables) = resolve_command(&pod);
         assert_eq!(variables["QUORATE_CLIENT_CERT"], "own/tls.crt");
         assert_eq!(variables["QUORATE_CLIENT_KEY"], "own/tls.key");
         let mode = pod.object.number("/spec/volumes/1/projected/defaultMode");
@@ -163,7 +164,7 @@ fn relay_values_stay_text() {
             "relays.push.a.extraArgs={1e3,$(HOME)}",
         ])
         .objects();
-    let pod = relay(&objects, "rel-quorate-push-a");
+    let pod = relay_pod(&objects, "rel-quorate-push-a");
     // Kubernetes reads `$$` as `$`.
     assert_eq!(pod.arguments()[1], "--sub=$$$$");
     assert_eq!(
@@ -176,7 +177,7 @@ fn relay_values_stay_text() {
 
 #[test]
 fn relays_reach_the_nodes_and_are_never_selected_as_nodes() {
-    let objects = example("relays").objects();
+    let objects = example_release("relays").objects();
     let nodes = only(&objects, "StatefulSet");
     let policy = find(&objects, "NetworkPolicy", "rel-quorate");
     let monitor = find(&objects, "PodMonitor", "rel-quorate");
@@ -196,7 +197,7 @@ fn relays_reach_the_nodes_and_are_never_selected_as_nodes() {
     ];
     let node = nodes.texts("/spec/template/metadata/labels");
     for (name, other) in [(OUTBOX, PUSH), (PUSH, OUTBOX)] {
-        let labels = relay(&objects, name).object.texts("/metadata/labels");
+        let labels = relay_pod(&objects, name).object.texts("/metadata/labels");
         assert!(selects(&clients, &labels), "{name} connects");
         for selector in &of_nodes {
             assert!(selects(selector, &node) && !selects(selector, &labels));
@@ -216,12 +217,12 @@ fn relay_alerts_come_with_relays_and_have_the_label_that_they_need() {
         let groups = only(objects, "PrometheusRule").list("/spec/groups");
         groups.iter().any(|group| group["name"] == "quorate-relays")
     };
-    assert!(!has_alerts(&example("metrics").objects()));
-    let objects = example("relays").objects();
+    assert!(!has_alerts(&example_release("metrics").objects()));
+    let objects = example_release("relays").objects();
     assert!(has_alerts(&objects));
     let monitor = find(&objects, "PodMonitor", "rel-quorate-relays");
     assert_eq!(monitor.list("/spec/podTargetLabels"), ["relay"]);
-    let pod = relay(&objects, OUTBOX);
+    let pod = relay_pod(&objects, OUTBOX);
     assert_eq!(pod.object.text("/metadata/labels/relay"), "outbox-shop");
     assert_eq!(
         monitor.at("/spec/podMetricsEndpoints/0/port"),
@@ -233,9 +234,9 @@ fn relay_alerts_come_with_relays_and_have_the_label_that_they_need() {
 /// would block even upgrades that do not touch it.
 #[test]
 fn a_relay_that_has_started_stays_ready_for_kubernetes() {
-    let objects = example("relays").objects();
+    let objects = example_release("relays").objects();
     for name in [OUTBOX, PUSH] {
-        let pod = relay(&objects, name);
+        let pod = relay_pod(&objects, name);
         assert!(pod.container("/readinessProbe").is_null());
         for (key, path) in [("startupProbe", "/readyz"), ("livenessProbe", "/livez")] {
             assert_eq!(pod.container(&format!("/{key}/httpGet/path")), path);
@@ -247,7 +248,7 @@ fn a_relay_that_has_started_stays_ready_for_kubernetes() {
 
 #[test]
 fn relays_are_scheduled_like_hooks_unless_they_have_their_own_settings() {
-    let objects = example("relays")
+    let objects = example_release("relays")
         .set(&[
             "spread=hard",
             "nodeSelector.pool=queues",
@@ -256,7 +257,7 @@ fn relays_are_scheduled_like_hooks_unless_they_have_their_own_settings() {
             "relays.push.invoices.nodeSelector.egress=open",
         ])
         .objects();
-    let [outbox, push] = [OUTBOX, PUSH].map(|name| relay(&objects, name).object);
+    let [outbox, push] = [OUTBOX, PUSH].map(|name| relay_pod(&objects, name).object);
     let hook = only(&objects, "Pod");
     for part in ["/spec/nodeSelector", "/spec/affinity"] {
         assert_eq!(outbox.at(part), hook.at(part), "{part}");

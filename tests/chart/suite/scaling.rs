@@ -4,9 +4,9 @@
 use chart::{Object, Pod, Release, find, only};
 use serde_json::{Value, json};
 
-use crate::access::example;
+use crate::access::example_release;
 use crate::lookup::try_upgrade;
-use crate::nodes::{settings, template};
+use crate::nodes::{node_pod_template, settings};
 use crate::object_rules;
 
 fn release_with_three_voters(pods: u32) -> Release {
@@ -80,7 +80,7 @@ fn scaling_up_adds_a_peer_service_per_pod_without_restarting_existing_pods() {
     }
     let longest = format!("fullnameOverride={}", "a".repeat(46));
     assert_eq!(
-        object_rules::errors(&release_with_three_voters(101).set(&[&longest]).objects()),
+        object_rules::find_violations(&release_with_three_voters(101).set(&[&longest]).objects()),
         Vec::<String>::new()
     );
 }
@@ -89,7 +89,7 @@ fn scaling_up_adds_a_peer_service_per_pod_without_restarting_existing_pods() {
 fn pod_names_are_added_to_the_certificate_in_blocks_of_64() {
     let names = |values: &str| {
         only(
-            &example("cert-manager").set(&[values]).objects(),
+            &example_release("cert-manager").set(&[values]).objects(),
             "Certificate",
         )
         .list("/spec/uris")
@@ -135,15 +135,15 @@ fn zones_are_assigned_round_robin_by_pod_ordinal() {
     }
     let changed = release_with_three_voters(12).set(&["zones.byOrdinal={a,c,b}"]);
     assert_ne!(
-        template(&changed),
-        template(&release),
+        node_pod_template(&changed),
+        node_pod_template(&release),
         "nodes read their zone when they start"
     );
 }
 
 #[test]
 fn the_zone_can_come_from_a_pod_label() {
-    let template = Object(template(&example("elastic")));
+    let template = Object(node_pod_template(&example_release("elastic")));
     let variables = template.list("/spec/containers/0/env");
     let zone = variables
         .iter()
@@ -157,7 +157,7 @@ fn the_zone_can_come_from_a_pod_label() {
 
 #[test]
 fn scale_down_hook_deadline_allows_an_hour_for_replica_moves() {
-    let objects = example("elastic")
+    let objects = example_release("elastic")
         .upgrade()
         .set(&["scaleDown.hook=always"])
         .objects();

@@ -28,22 +28,32 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     cluster.start(&[0]).await;
     cluster.quorate("queue create q --compression none").await;
     let alert = ["QuorateDiskFills"];
-    repeat_until(cluster, &little, prometheus.fires(JOB, &alert, ready(()))).await;
+    repeat_until(
+        cluster,
+        &little,
+        prometheus.assert_fires(JOB, &alert, ready(())),
+    )
+    .await;
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("queue purge q"))
+        .assert_resolves(JOB, &alert, cluster.quorate("queue purge q"))
         .await;
 
     let alert = ["QuorateDiskLow"];
     tokio::select! {
         biased;
-        () = prometheus.fires(JOB, &alert, ready(())) => {}
+        () = prometheus.assert_fires(JOB, &alert, ready(())) => {}
         () = keep_almost_full(cluster, &much) => {}
     }
     // Keep publishing until nothing more fits.
     let alert = ["QuorateNewBytesRefused"];
-    repeat_until(cluster, &much, prometheus.fires(JOB, &alert, ready(()))).await;
+    repeat_until(
+        cluster,
+        &much,
+        prometheus.assert_fires(JOB, &alert, ready(())),
+    )
+    .await;
     prometheus
-        .resolves(
+        .assert_resolves(
             JOB,
             &["QuorateDiskLow", "QuorateNewBytesRefused"],
             cluster.quorate("queue purge q"),
@@ -54,14 +64,14 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     // space.
     let alerts = ["QuorateNewBytesRefused", "QuorateDiskShort"];
     prometheus
-        .fires(
+        .assert_fires(
             JOB,
             &alerts,
             restart(cluster, &["--disk-reserve", &oversized_reserve(dir)]),
         )
         .await;
     prometheus
-        .resolves(JOB, &alerts, restart(cluster, &[]))
+        .assert_resolves(JOB, &alerts, restart(cluster, &[]))
         .await;
 }
 

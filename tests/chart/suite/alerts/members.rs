@@ -28,7 +28,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, other: &Path) {
     kill_nodes(prometheus, cluster).await;
     // This alert takes the longest to fire, and all nodes must stay up until it does.
     tokio::join!(
-        prometheus.fires(JOB, &["QuorateVersionsDiffer"], ready(())),
+        prometheus.assert_fires(JOB, &["QuorateVersionsDiffer"], ready(())),
         async {
             tokio::join!(
                 drain_node(prometheus, cluster),
@@ -41,9 +41,9 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, other: &Path) {
                 }
             };
             prometheus
-                .fires(JOB, &["QuorateLeadershipUnstable"], hand_over)
+                .assert_fires(JOB, &["QuorateLeadershipUnstable"], hand_over)
                 .await;
-            let calm = prometheus.resolves(JOB, &["QuorateLeadershipUnstable"], ready(()));
+            let calm = prometheus.assert_resolves(JOB, &["QuorateLeadershipUnstable"], ready(()));
             tokio::join!(calm, slow_all_disks(prometheus, cluster));
         }
     );
@@ -52,17 +52,17 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, other: &Path) {
         cluster.start(&[2]).await;
     };
     prometheus
-        .resolves(JOB, &["QuorateVersionsDiffer"], update)
+        .assert_resolves(JOB, &["QuorateVersionsDiffer"], update)
         .await;
 }
 
 async fn drain_node(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateNodeNotReady"];
     prometheus
-        .fires(JOB, &alert, cluster.quorate("cluster drain n2"))
+        .assert_fires(JOB, &alert, cluster.quorate("cluster drain n2"))
         .await;
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("cluster undrain n2"))
+        .assert_resolves(JOB, &alert, cluster.quorate("cluster undrain n2"))
         .await;
 }
 
@@ -70,10 +70,10 @@ async fn skew_clock(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateClocksDiffer"];
     let machine = &cluster.nodes[1].machine;
     prometheus
-        .fires(JOB, &alert, async { machine.set_clock_offset(-3) })
+        .assert_fires(JOB, &alert, async { machine.set_clock_offset(-3) })
         .await;
     prometheus
-        .resolves(JOB, &alert, async { machine.set_clock_offset(0) })
+        .assert_resolves(JOB, &alert, async { machine.set_clock_offset(0) })
         .await;
 }
 
@@ -83,11 +83,11 @@ async fn hang_disk(prometheus: &Prometheus, cluster: &Cluster) {
     let machine = &cluster.nodes[2].machine;
     let load = cluster.spawn(LOAD);
     prometheus
-        .fires(JOB, &alerts, async { machine.set_sync_latency(HANGS) })
+        .assert_fires(JOB, &alerts, async { machine.set_sync_latency(HANGS) })
         .await;
     drop(load);
     prometheus
-        .resolves(JOB, &alerts, async {
+        .assert_resolves(JOB, &alerts, async {
             machine.set_sync_latency(Duration::ZERO)
         })
         .await;
@@ -103,9 +103,11 @@ async fn slow_all_disks(prometheus: &Prometheus, cluster: &Cluster) {
             .for_each(|node| node.machine.set_sync_latency(time))
     };
     let load = cluster.spawn(LOAD);
-    prometheus.fires(JOB, &alerts, set_sync_latency(SLOW)).await;
     prometheus
-        .resolves(JOB, &alerts, set_sync_latency(Duration::ZERO))
+        .assert_fires(JOB, &alerts, set_sync_latency(SLOW))
+        .await;
+    prometheus
+        .assert_resolves(JOB, &alerts, set_sync_latency(Duration::ZERO))
         .await;
     drop(load);
 }
@@ -116,14 +118,18 @@ async fn kill_nodes(prometheus: &Prometheus, cluster: &Cluster) {
         unreachable!("there are three")
     };
     let alerts = ["QuorateMemberSilent", "QuorateQuorumCritical"];
-    prometheus.fires(JOB, &alerts, n2.kill()).await;
-    prometheus.resolves(JOB, &alerts, cluster.start(&[1])).await;
+    prometheus.assert_fires(JOB, &alerts, n2.kill()).await;
+    prometheus
+        .assert_resolves(JOB, &alerts, cluster.start(&[1]))
+        .await;
     let majority = async {
         n1.kill().await;
         n2.kill().await;
     };
-    prometheus.fires(JOB, &["QuorateNoLeader"], majority).await;
     prometheus
-        .resolves(JOB, &["QuorateNoLeader"], cluster.start(&[0, 1]))
+        .assert_fires(JOB, &["QuorateNoLeader"], majority)
+        .await;
+    prometheus
+        .assert_resolves(JOB, &["QuorateNoLeader"], cluster.start(&[0, 1]))
         .await;
 }

@@ -99,5 +99,5 @@ async fn every_alert_fires_and_resolves_in_a_running_cluster() {
     for cluster in [&members, &room, &shards] {
         cluster.assert_no_duplicate_series().await;
     }
-    prometheus.finish();
+    prometheus.check_coverage_and_log();
 }

@@ -39,7 +39,7 @@ impl Prometheus {
     /// Starts Prometheus. Each job has a name, a cluster and extra scrape settings. The settings
     /// may replace the cluster's nodes with other scrape targets.
     pub fn start(dir: &Path, jobs: &[(&str, &Cluster, Value)]) -> Self {
-        let (text, all) = rules::shortened();
+        let (text, all) = rules::load_shortened_rules();
         fs::write(dir.join("rules.json"), text).expect("the rules");
         let job = |(name, cluster, settings): &(&str, &Cluster, Value)| {
             let targets = cluster
@@ -89,10 +89,10 @@ impl Prometheus {
         }
     }
 
-    /// Asserts that these alerts are not firing, runs `cause`, and waits until they fire. List the
-    /// alerts in the order in which they fire. Otherwise the times to fire that this prints are too
-    /// long.
-    pub async fn fires(&self, job: &str, alerts: &[&str], cause: impl Future<Output = ()>) {
+    /// Asserts that these alerts are not firing, runs `cause`, and waits until they fire. Prints
+    /// how long each took. The alerts are awaited in turn, so list them in firing order, or the
+    /// printed times will be too long.
+    pub async fn assert_fires(&self, job: &str, alerts: &[&str], cause: impl Future<Output = ()>) {
         for alert in alerts {
             assert!(
                 !self.is_firing(job, alert),
@@ -101,14 +101,14 @@ impl Prometheus {
         }
         let begun = Instant::now();
         cause.await;
-        self.wait(job, alerts, true, begun).await;
+        self.wait_for_alerts(job, alerts, true, begun).await;
     }
 
     /// Runs `fix`, and waits until these alerts resolve.
-    pub async fn resolves(&self, job: &str, alerts: &[&str], fix: impl Future<Output = ()>) {
+    pub async fn assert_resolves(&self, job: &str, alerts: &[&str], fix: impl Future<Output = ()>) {
         let begun = Instant::now();
         fix.await;
-        self.wait(job, alerts, false, begun).await;
+        self.wait_for_alerts(job, alerts, false, begun).await;
         self.done
             .lock()
             .expect("nobody panicked")
@@ -121,7 +121,7 @@ impl Prometheus {
             .contains(&(job.to_owned(), alert.to_owned()))
     }
 
-    async fn wait(&self, job: &str, alerts: &[&str], fires: bool, begun: Instant) {
+    async fn wait_for_alerts(&self, job: &str, alerts: &[&str], fires: bool, begun: Instant) {
         let verb = if fires { "fires" } else { "ends" };
         for alert in alerts {
             let key = (job.to_owned(), (*alert).to_owned());
@@ -143,7 +143,7 @@ impl Prometheus {
 
     /// Asserts that every alert fired and resolved, and that Prometheus logged no problem with the
     /// nodes or rules.
-    pub fn finish(&self) {
+    pub fn check_coverage_and_log(&self) {
         assert_eq!(
             self.all,
             *self.done.lock().expect("nobody panicked"),

@@ -55,7 +55,8 @@ pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
     cluster
 }
 
-/// The scrape settings. Without the token, the metrics would omit queues.
+/// Prometheus's scrape settings. They include the administrator's token, because the node would
+/// otherwise omit queue metrics.
 pub fn settings(dir: &Path) -> Value {
     let tls = json!({ "ca_file": dir.join("tls/ca.crt") });
     json!({ "scheme": "https", "tls_config": tls, "authorization": { "credentials": TOKEN } })
@@ -79,17 +80,17 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     cluster.start(&[0]).await;
     let alert = ["QuorateCertificateExpires"];
     prometheus
-        .fires(JOB, &alert, issue_certificate(cluster, dir, 10))
+        .assert_fires(JOB, &alert, issue_certificate(cluster, dir, 10))
         .await;
     prometheus
-        .resolves(JOB, &alert, issue_certificate(cluster, dir, 365))
+        .assert_resolves(JOB, &alert, issue_certificate(cluster, dir, 365))
         .await;
 
     let alert = ["QuorateLoginsFail"];
     prometheus
-        .fires(JOB, &alert, fail_logins(cluster, dir))
+        .assert_fires(JOB, &alert, fail_logins(cluster, dir))
         .await;
-    prometheus.resolves(JOB, &alert, ready(())).await;
+    prometheus.assert_resolves(JOB, &alert, ready(())).await;
 
     tokio::join!(
         trigger_unconsumed_queue_alert(prometheus, cluster),
@@ -108,10 +109,10 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         cluster.start(&[0]).await;
     };
     prometheus
-        .fires(JOB, &["QuorateClusterChanged"], begin_again)
+        .assert_fires(JOB, &["QuorateClusterChanged"], begin_again)
         .await;
     prometheus
-        .resolves(JOB, &["QuorateClusterChanged"], ready(()))
+        .assert_resolves(JOB, &["QuorateClusterChanged"], ready(()))
         .await;
 }
 
@@ -136,12 +137,12 @@ async fn trigger_backup_alert(prometheus: &Prometheus, dir: &Path) {
     let alerts = ["QuorateBackupsFail", "QuorateBackupOld"];
     let link = dir.join("backups");
     prometheus
-        .fires(JOB, &alerts, async {
+        .assert_fires(JOB, &alerts, async {
             replace_symlink(&link, &dir.join("token"))
         })
         .await;
     prometheus
-        .resolves(JOB, &alerts, async {
+        .assert_resolves(JOB, &alerts, async {
             replace_symlink(&link, &dir.join("backup-folder"))
         })
         .await;
@@ -159,10 +160,10 @@ async fn trigger_unconsumed_queue_alert(prometheus: &Prometheus, cluster: &Clust
     let alert = ["QuorateQueueNotConsumed"];
     cluster.quorate("queue create idle").await;
     prometheus
-        .fires(JOB, &alert, cluster.quorate("publish idle message"))
+        .assert_fires(JOB, &alert, cluster.quorate("publish idle message"))
         .await;
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("receive idle --count 1"))
+        .assert_resolves(JOB, &alert, cluster.quorate("receive idle --count 1"))
         .await;
 }
 
@@ -171,14 +172,14 @@ async fn trigger_parked_messages_alert(prometheus: &Prometheus, cluster: &Cluste
     cluster.quorate("queue create failing").await;
     cluster.quorate("publish failing message").await;
     prometheus
-        .fires(
+        .assert_fires(
             JOB,
             &alert,
             cluster.quorate("receive failing --count 1 --park"),
         )
         .await;
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("parked discard failing"))
+        .assert_resolves(JOB, &alert, cluster.quorate("parked discard failing"))
         .await;
 }
 
@@ -197,10 +198,10 @@ async fn trigger_parked_run_alert(prometheus: &Prometheus, cluster: &Cluster, di
     let code = |_: Run, (): ()| ready(Err::<(), _>(RunError::Bug("a bug".into())));
     let _worker = client.workflow("broken", code).worker().start();
     prometheus
-        .fires(JOB, &alert, cluster.quorate("workflow start broken --id a"))
+        .assert_fires(JOB, &alert, cluster.quorate("workflow start broken --id a"))
         .await;
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("workflow cancel broken a"))
+        .assert_resolves(JOB, &alert, cluster.quorate("workflow cancel broken a"))
         .await;
 }
 
@@ -210,10 +211,10 @@ async fn trigger_pending_copies_alert(prometheus: &Prometheus, cluster: &Cluster
         .quorate("queue create brief --ttl 1ms --dead-letter-exchange missing")
         .await;
     prometheus
-        .fires(JOB, &alert, cluster.quorate("publish brief message"))
+        .assert_fires(JOB, &alert, cluster.quorate("publish brief message"))
         .await;
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("queue purge brief"))
+        .assert_resolves(JOB, &alert, cluster.quorate("queue purge brief"))
         .await;
 }
 
@@ -229,14 +230,14 @@ async fn trigger_blocked_transit_alert(prometheus: &Prometheus, cluster: &Cluste
         .quorate("queue create feeder --ttl 1ms --forward expired=narrow")
         .await;
     prometheus
-        .fires(
+        .assert_fires(
             JOB,
             &alert,
             cluster.quorate("publish feeder second --key d"),
         )
         .await;
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("queue delete narrow"))
+        .assert_resolves(JOB, &alert, cluster.quorate("queue delete narrow"))
         .await;
 }
 
@@ -244,14 +245,14 @@ async fn trigger_namespace_quota_alert(prometheus: &Prometheus, cluster: &Cluste
     let alert = ["QuorateNamespaceNearLimit"];
     cluster.quorate("namespace create small --max-keys 1").await;
     prometheus
-        .fires(
+        .assert_fires(
             JOB,
             &alert,
             cluster.quorate("kv put lamp on --namespace small"),
         )
         .await;
     prometheus
-        .resolves(
+        .assert_resolves(
             JOB,
             &alert,
             cluster.quorate("namespace update small --max-keys 2"),
@@ -273,9 +274,9 @@ async fn trigger_queue_behind_alert(prometheus: &Prometheus, cluster: &Cluster) 
         cluster.start(&[0]).await;
         consumer = Some(cluster.spawn("receive late --follow --credit 1 --no-ack"));
     };
-    prometheus.fires(JOB, &alert, outage).await;
+    prometheus.assert_fires(JOB, &alert, outage).await;
     drop(consumer);
     prometheus
-        .resolves(JOB, &alert, cluster.quorate("queue purge late"))
+        .assert_resolves(JOB, &alert, cluster.quorate("queue purge late"))
         .await;
 }

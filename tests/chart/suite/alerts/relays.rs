@@ -35,7 +35,8 @@ impl Relays {
         }
     }
 
-    /// The scrape settings. Without the label `relay`, a stopped relay raises no alert.
+    /// Prometheus's scrape settings. They omit the label `relay`, so that stopping a relay raises
+    /// no alert.
     pub fn settings(&self) -> Value {
         let targets = [self.outbox_port, self.push_port].map(|port| format!("127.0.0.1:{port}"));
         json!({ "static_configs": [{ "targets": targets }] })
@@ -58,9 +59,9 @@ impl Relays {
         );
         let mut relay = None;
         let start = async { relay = Some(self.cluster.spawn(&line)) };
-        prometheus.fires(JOB, &alert, start).await;
+        prometheus.assert_fires(JOB, &alert, start).await;
         prometheus
-            .resolves(JOB, &alert, async { drop(relay) })
+            .assert_resolves(JOB, &alert, async { drop(relay) })
             .await;
     }
 
@@ -74,9 +75,11 @@ impl Relays {
         ));
         let publish = format!("publish pushed {MESSAGE}");
         prometheus
-            .fires(JOB, &alert, self.cluster.quorate(&publish))
+            .assert_fires(JOB, &alert, self.cluster.quorate(&publish))
             .await;
-        prometheus.resolves(JOB, &alert, accept_message(port)).await;
+        prometheus
+            .assert_resolves(JOB, &alert, accept_message(port))
+            .await;
     }
 }
 

@@ -11,7 +11,7 @@ pub const SPEEDUP: u32 = 120;
 
 /// Returns the shortened rules file and the names of its alerts. Everything else is as shipped,
 /// including thresholds in seconds that metrics are compared with.
-pub fn shortened() -> (String, BTreeSet<String>) {
+pub fn load_shortened_rules() -> (String, BTreeSet<String>) {
     let text =
         fs::read_to_string(root().join("helm/quorate/rules/quorate.yaml")).expect("the rules");
     let mut rules = Object::read_all(&text).expect("rules").remove(0).0;

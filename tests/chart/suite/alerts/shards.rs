@@ -35,14 +35,14 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
             .await;
     };
     prometheus
-        .fires(JOB, &["QuorateNodeDown", "QuorateShardsLagging"], outage)
+        .assert_fires(JOB, &["QuorateNodeDown", "QuorateShardsLagging"], outage)
         .await;
     let _moving = cluster.spawn("shard move 1 --from n1 --to n4");
     prometheus
-        .fires(JOB, &["QuorateShardStuck"], ready(()))
+        .assert_fires(JOB, &["QuorateShardStuck"], ready(()))
         .await;
     prometheus
-        .fires(JOB, &["QuorateCatalogueOld"], n5.kill())
+        .assert_fires(JOB, &["QuorateCatalogueOld"], n5.kill())
         .await;
     let alerts = [
         "QuorateCatalogueOld",
@@ -51,6 +51,6 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
         "QuorateShardStuck",
     ];
     prometheus
-        .resolves(JOB, &alerts, cluster.start(&[1, 2, 4]))
+        .assert_resolves(JOB, &alerts, cluster.start(&[1, 2, 4]))
         .await;
 }

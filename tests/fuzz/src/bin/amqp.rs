@@ -8,7 +8,7 @@ use quorate_amqp::wire::frame::{Frame, decode};
 use quorate_amqp::wire::properties::{Properties, Property};
 use quorate_amqp::wire::table;
 
-fn read(stream: &[u8]) {
+fn check_frames(stream: &[u8]) {
     let mut buffer = BytesMut::from(stream);
     while let Ok(Some((_, frame))) = decode(&mut buffer, FRAME_BYTES_MAX) {
         let Frame::Header(_, encoded) = frame else {
@@ -30,8 +30,8 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let header = |properties: &[u8]| frame(2, &[&[0, 60][..], &[0; 10], properties].concat());
     // Most mutations would break a length field and be rejected early. So also wrap the input in
     // valid framing: as a method, as message properties and as a field table.
-    read(data);
-    read(&frame(1, data));
-    read(&header(data));
-    read(&header(&[&[0x20, 0][..], &sized(data)].concat()));
+    check_frames(data);
+    check_frames(&frame(1, data));
+    check_frames(&header(data));
+    check_frames(&header(&[&[0x20, 0][..], &sized(data)].concat()));
 });

@@ -8,7 +8,7 @@ use quorate_machine::command::{Batch, Command, Op, Start, Tick};
 use quorate_machine::{MemoryStore, apply, read};
 
 /// Parses alternating keys and values, each prefixed by a one-byte length.
-fn rows(mut data: &[u8]) -> impl Iterator<Item = (Vec<u8>, Bytes)> {
+fn parse_rows(mut data: &[u8]) -> impl Iterator<Item = (Vec<u8>, Bytes)> {
     std::iter::from_fn(move || {
         let mut part = || {
             let (length, rest) = data.split_first()?;
@@ -22,7 +22,7 @@ fn rows(mut data: &[u8]) -> impl Iterator<Item = (Vec<u8>, Bytes)> {
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let mut store: MemoryStore = rows(data).collect();
+    let mut store: MemoryStore = parse_rows(data).collect();
     drop(read::queues(&store, "", "", 0));
     drop(read::stat(&store, "", "q", ""));
     drop(read::peek(&store, "", "q", "", 0, 9, None));

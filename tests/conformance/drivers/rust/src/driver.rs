@@ -9,7 +9,7 @@ use quorate_client::{
 use serde_json::{Value, json};
 
 use crate::handlers::{self, Jobs};
-use crate::wire::{self, Format, Lease, list, millis, number, text};
+use crate::wire::{self, Format, Lease, list, number, parse_millis, text};
 use crate::workflows;
 
 type Answer = Result<Value, Error>;
@@ -28,7 +28,7 @@ impl Driver {
         let mut builder = Client::builder()
             .endpoints(list(&options["endpoints"]).iter().map(text))
             .namespace(text(&options["namespace"]))
-            .timeout(millis(&options["timeout_ms"]).expect("a timeout"));
+            .timeout(parse_millis(&options["timeout_ms"]).expect("a timeout"));
         if let Some(token) = options["token"].as_str() {
             builder = builder.token(token);
         }
@@ -49,9 +49,9 @@ impl Driver {
     }
 
     pub(crate) async fn run(&mut self, command: &Value) -> Answer {
-        let queue = wire::queue(&self.client, command);
-        let lease = || wire::lease(command);
-        let wait = || millis(&command["wait_ms"]).expect("a time to wait");
+        let queue = wire::open_queue(&self.client, command);
+        let lease = || wire::parse_lease(command);
+        let wait = || parse_millis(&command["wait_ms"]).expect("a time to wait");
         Ok(match text(&command["op"]) {
             "create" => self.create(command).await?,
             "stats" => {
@@ -59,8 +59,8 @@ impl Driver {
                 json!({ "length": it.length, "ready": it.ready, "leased": it.leased, "parked": it.parked })
             }
             "delete" => self.client.queues().delete(queue.name()).await?.into(),
-            "status" => wire::status(queue.status(text(&command["id"])).await?)?,
-            "wait" => wire::status(queue.wait(text(&command["id"]), wait()).await?)?,
+            "status" => wire::status_to_json(queue.status(text(&command["id"])).await?)?,
+            "wait" => wire::status_to_json(queue.wait(text(&command["id"]), wait()).await?)?,
             "cancel" => queue.cancel(text(&command["id"])).await?.into(),
             "get" => {
                 let entry = self
@@ -69,7 +69,7 @@ impl Driver {
                     .get(text(&command["key"]))
                     .await?;
                 entry
-                    .map(|it| json!({ "value": wire::base64(&it.value), "version": it.version }))
+                    .map(|it| json!({ "value": wire::encode_base64(&it.value), "version": it.version }))
                     .into()
             }
             "producer" => {
@@ -89,7 +89,7 @@ impl Driver {
                         self.producer
                             .as_ref()
                             .expect("a producer")
-                            .send(wire::message(message))
+                            .send(wire::parse_message(message))
                             .await?,
                     );
                 }
@@ -107,7 +107,7 @@ impl Driver {
                 );
                 Value::Null
             }
-            "next" => tokio::time::timeout(wait(), self.next())
+            "next" => tokio::time::timeout(wait(), self.receive_delivery())
                 .await
                 .unwrap_or(Ok(Value::Null))?,
             "settle" => {
@@ -117,16 +117,16 @@ impl Driver {
                     .held
                     .remove(&lease())
                     .ok_or(Error::StaleLease { position: 0 })?;
-                delivery.settle(wire::outcome(command)).await?.into()
+                delivery.settle(wire::parse_outcome(command)).await?.into()
             }
             "extend" => self.held[&lease()]
-                .extend(millis(&command["by_ms"]))
+                .extend(parse_millis(&command["by_ms"]))
                 .await?
                 .into(),
             "commit" => self.commit(command).await?,
-            "request" => queue.request(wire::message(command), wait()).await?,
+            "request" => queue.request(wire::parse_message(command), wait()).await?,
             "worker" => {
-                self.work(command);
+                self.start_worker(command);
                 Value::Null
             }
             "finish" => {
@@ -147,7 +147,8 @@ impl Driver {
     }
 
     fn client_for(&self, command: &Value) -> Client {
-        wire::partition(command).map_or_else(|| self.client.clone(), |it| self.client.partition(it))
+        wire::parse_partition(command)
+            .map_or_else(|| self.client.clone(), |it| self.client.partition(it))
     }
 
     async fn create(&self, command: &Value) -> Answer {
@@ -157,7 +158,7 @@ impl Driver {
                 "key" => DeliveryOrder::Key,
                 _ => DeliveryOrder::None,
             },
-            lease: millis(&command["lease_ms"]),
+            lease: parse_millis(&command["lease_ms"]),
             ..Default::default()
         };
         let [partitions, shards] =
@@ -172,21 +173,26 @@ impl Driver {
     async fn publish(&self, command: &Value) -> Answer {
         let producer = match &self.producer {
             Some(producer) => producer,
-            None => &wire::queue(&self.client, command).producer().open().await?,
+            None => {
+                &wire::open_queue(&self.client, command)
+                    .producer()
+                    .open()
+                    .await?
+            }
         };
         let mut sent = Vec::new();
         let mut results = Vec::new();
         for message in list(&command["messages"]) {
-            sent.push(producer.send(wire::message(message)).await);
+            sent.push(producer.send(wire::parse_message(message)).await);
         }
         for pending in sent {
-            let receipt = async { wire::receipt(pending?).await }.await;
+            let receipt = async { wire::await_receipt(pending?).await }.await;
             results.push(receipt.unwrap_or_else(|error| wire::error_to_json(&error)));
         }
         Ok(results.into())
     }
 
-    async fn next(&mut self) -> Answer {
+    async fn receive_delivery(&mut self) -> Answer {
         let consumer = self.consumer.as_mut().expect("a consumer");
         let delivery = match consumer.next().await.ok_or(Error::Closed("consumer"))? {
             Err(ReceiveError::Undecodable(broken)) => {
@@ -198,7 +204,7 @@ impl Driver {
             }
             other => other?,
         };
-        let described = wire::delivery(&delivery);
+        let described = wire::delivery_to_json(&delivery);
         self.held
             .insert((delivery.partition(), delivery.token), delivery);
         Ok(described)
@@ -209,20 +215,22 @@ impl Driver {
         let tx = list(&command["steps"])
             .iter()
             .fold(empty, |tx, step| match text(&step["op"]) {
-                "ack" => tx.ack(&self.held[&wire::lease(step)]),
+                "ack" => tx.ack(&self.held[&wire::parse_lease(step)]),
                 _ => wire::add_operation(&self.client, tx, step),
             });
         wire::commit(tx).await
     }
 
-    fn work(&mut self, command: &Value) {
-        let worker = wire::queue(&self.client, command).worker();
+    fn start_worker(&mut self, command: &Value) {
+        let worker = wire::open_queue(&self.client, command).worker();
         let jobs = self.jobs.clone();
         let worker = worker
             .concurrency(number(&command["concurrency"]) as usize)
             .prefetch(number(&command["prefetch"]) as u32)
-            .session_timeout(millis(&command["session_timeout_ms"]).expect("a session timeout"));
-        let worker = millis(&command["timeout_ms"])
+            .session_timeout(
+                parse_millis(&command["session_timeout_ms"]).expect("a session timeout"),
+            );
+        let worker = parse_millis(&command["timeout_ms"])
             .into_iter()
             .fold(worker, quorate_client::Worker::timeout);
         let worker = match text(&command["on_conflict"]) {

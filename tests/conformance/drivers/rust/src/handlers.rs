@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::wire::{self, Lease, list, millis, text};
+use crate::wire::{self, Lease, list, parse_millis, text};
 
 /// The handlers that are waiting for the suite's `finish` command, by lease.
 pub(crate) type Jobs = Arc<Mutex<BTreeMap<Lease, oneshot::Sender<Value>>>>;
@@ -51,9 +51,9 @@ pub(crate) async fn handle_as_commanded(jobs: Jobs, job: Job<Value>) -> Result<H
     let (finish, finished) = oneshot::channel();
     jobs.lock().insert((job.partition(), job.token), finish);
     let _waiting = Waiting(jobs, (job.partition(), job.token));
-    println!("{}", json!({ "job": wire::delivery(&job) }));
+    println!("{}", json!({ "job": wire::delivery_to_json(&job) }));
     let command = finished.await.map_err(|error| error.to_string())?;
-    sleep(millis(&command["work_ms"]).unwrap_or_default()).await;
+    sleep(parse_millis(&command["work_ms"]).unwrap_or_default()).await;
     let add = |tx, step| wire::add_operation(&job.client(), tx, step);
     let start = || {
         if command["local"] == true {
@@ -90,13 +90,13 @@ pub(crate) async fn handle_as_commanded(jobs: Jobs, job: Job<Value>) -> Result<H
             steps().abandon();
             ().into()
         }
-        _ => wire::outcome(&command).into(),
+        _ => wire::parse_outcome(&command).into(),
     })
 }
 
 /// Appends the language to the order's record, and passes the order on.
 pub(crate) async fn saga_step(next: String, job: Job<Value>) -> Result<Transaction, Error> {
-    println!("{}", json!({ "job": wire::delivery(&job) }));
+    println!("{}", json!({ "job": wire::delivery_to_json(&job) }));
     let client = job.local();
     let key = text(&job.value["order"]);
     let seen = client.kv().get(key).await?;

@@ -41,7 +41,7 @@ impl Codec<Value> for Format {
         match self {
             Self::Json => Json.encode(value),
             Self::Text => Ok(text(value).to_owned().into()),
-            Self::Bytes => Raw.encode(&bytes(value)),
+            Self::Bytes => Raw.encode(&decode_base64(value)),
         }
     }
 
@@ -51,7 +51,7 @@ impl Codec<Value> for Format {
             Self::Text => str::from_utf8(&body)
                 .map(Value::from)
                 .map_err(|error| error.to_string()),
-            Self::Bytes => Ok(base64(&Raw.decode(body)?)),
+            Self::Bytes => Ok(encode_base64(&Raw.decode(body)?)),
         }
     }
 }
@@ -64,15 +64,15 @@ pub(crate) fn number(value: &Value) -> u64 {
     value.as_u64().expect("a number")
 }
 
-pub(crate) fn partition(command: &Value) -> Option<u32> {
+pub(crate) fn parse_partition(command: &Value) -> Option<u32> {
     command["partition"].as_u64().map(|it| it as u32)
 }
 
 /// A lease's partition, and its token, which is unique only within that partition.
 pub(crate) type Lease = (Option<u32>, u64);
 
-pub(crate) fn lease(command: &Value) -> Lease {
-    (partition(command), number(&command["token"]))
+pub(crate) fn parse_lease(command: &Value) -> Lease {
+    (parse_partition(command), number(&command["token"]))
 }
 
 pub(crate) fn with_partition(mut fields: Value, partition: Option<u32>) -> Value {
@@ -82,7 +82,7 @@ pub(crate) fn with_partition(mut fields: Value, partition: Option<u32>) -> Value
     fields
 }
 
-pub(crate) fn millis(value: &Value) -> Option<Duration> {
+pub(crate) fn parse_millis(value: &Value) -> Option<Duration> {
     value.as_u64().map(Duration::from_millis)
 }
 
@@ -90,15 +90,15 @@ pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().expect("an array")
 }
 
-fn bytes(value: &Value) -> Bytes {
+fn decode_base64(value: &Value) -> Bytes {
     STANDARD.decode(text(value)).expect("Base64").into()
 }
 
-pub(crate) fn base64(bytes: &[u8]) -> Value {
+pub(crate) fn encode_base64(bytes: &[u8]) -> Value {
     STANDARD.encode(bytes).into()
 }
 
-pub(crate) fn queue(client: &Client, command: &Value) -> Queue<Value, Format> {
+pub(crate) fn open_queue(client: &Client, command: &Value) -> Queue<Value, Format> {
     let format = match text(&command["codec"]) {
         "text" => Format::Text,
         "bytes" => Format::Bytes,
@@ -107,21 +107,21 @@ pub(crate) fn queue(client: &Client, command: &Value) -> Queue<Value, Format> {
     client.queue_with(text(&command["queue"]), format)
 }
 
-pub(crate) fn message(given: &Value) -> Message<Value> {
+pub(crate) fn parse_message(given: &Value) -> Message<Value> {
     let headers = given["headers"].as_object().into_iter().flatten();
     let meta = Meta {
         id: text(&given["id"]).into(),
-        key: bytes(&given["key"]),
+        key: decode_base64(&given["key"]),
         subject: text(&given["subject"]).into(),
         headers: headers
-            .map(|(name, value)| (name.clone(), bytes(value)))
+            .map(|(name, value)| (name.clone(), decode_base64(value)))
             .collect(),
-        delay: millis(&given["delay_ms"]),
+        delay: parse_millis(&given["delay_ms"]),
         deliver_at: None,
-        ttl: millis(&given["ttl_ms"]),
+        ttl: parse_millis(&given["ttl_ms"]),
         priority: given["priority"].as_u64().unwrap_or(0) as u8,
     };
-    partition(given).into_iter().fold(
+    parse_partition(given).into_iter().fold(
         Message {
             value: given["value"].clone(),
             meta,
@@ -130,12 +130,12 @@ pub(crate) fn message(given: &Value) -> Message<Value> {
     )
 }
 
-pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
+pub(crate) fn delivery_to_json(delivery: &Delivery<Value>) -> Value {
     let meta = &delivery.meta;
     let headers: Map<_, _> = meta
         .headers
         .iter()
-        .map(|(name, value)| (name.clone(), base64(value)))
+        .map(|(name, value)| (name.clone(), encode_base64(value)))
         .collect();
     let fields = json!({
         "position": delivery.position,
@@ -143,7 +143,7 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
         "attempt": delivery.attempt,
         "value": delivery.value,
         "id": meta.id,
-        "key": base64(&meta.key),
+        "key": encode_base64(&meta.key),
         "subject": meta.subject,
         "headers": headers,
         "priority": meta.priority,
@@ -153,7 +153,7 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
     with_partition(fields, delivery.partition())
 }
 
-pub(crate) async fn receipt(mut pending: Pending) -> Result<Value, Error> {
+pub(crate) async fn await_receipt(mut pending: Pending) -> Result<Value, Error> {
     let receipt = (&mut pending).await?;
     Ok(with_partition(
         json!({ "position": receipt.position, "duplicate": receipt.duplicate }),
@@ -161,7 +161,7 @@ pub(crate) async fn receipt(mut pending: Pending) -> Result<Value, Error> {
     ))
 }
 
-pub(crate) fn status(status: Option<MessageStatus>) -> Result<Value, Error> {
+pub(crate) fn status_to_json(status: Option<MessageStatus>) -> Result<Value, Error> {
     let Some(status) = status else {
         return Ok(Value::Null);
     };
@@ -185,8 +185,8 @@ pub(crate) async fn commit(tx: Transaction) -> Result<Value, Error> {
     Ok(json!({ "positions": positions, "versions": done.versions, "outcomes": outcomes }))
 }
 
-pub(crate) fn outcome(command: &Value) -> Outcome {
-    let after = millis(&command["after_ms"]);
+pub(crate) fn parse_outcome(command: &Value) -> Outcome {
+    let after = parse_millis(&command["after_ms"]);
     let reason = text(&command["reason"]).to_owned();
     match text(&command["outcome"]) {
         "ack" => Outcome::Ack,
@@ -201,8 +201,8 @@ pub(crate) fn outcome(command: &Value) -> Outcome {
 pub(crate) fn add_operation(client: &Client, tx: Transaction, step: &Value) -> Transaction {
     let key = text(&step["key"]);
     match text(&step["op"]) {
-        "publish" => tx.publish(&queue(client, step), message(&step["message"])),
-        "put" => tx.put(key, bytes(&step["value"])),
+        "publish" => tx.publish(&open_queue(client, step), parse_message(&step["message"])),
+        "put" => tx.put(key, decode_base64(&step["value"])),
         "delete" => tx.delete(key),
         "require" => tx.require_version(key, number(&step["version"])),
         "require_length_below" => {
@@ -214,28 +214,28 @@ pub(crate) fn add_operation(client: &Client, tx: Transaction, step: &Value) -> T
             tx.fan_in(
                 key,
                 (index, of),
-                &queue(client, step),
-                message(&step["message"]),
+                &open_queue(client, step),
+                parse_message(&step["message"]),
             )
         }
         "wait_for_event" => {
-            let timeout = millis(&step["timeout_ms"]).expect("a timeout");
+            let timeout = parse_millis(&step["timeout_ms"]).expect("a timeout");
             tx.wait_for_event(
                 key,
                 timeout,
-                &queue(client, step),
-                message(&step["message"]),
+                &open_queue(client, step),
+                parse_message(&step["message"]),
             )
         }
         "fan_in_timeout" => {
-            let timeout = millis(&step["timeout_ms"]).expect("a timeout");
+            let timeout = parse_millis(&step["timeout_ms"]).expect("a timeout");
             let of = number(&step["of"]) as u32;
             tx.fan_in_timeout(
                 key,
                 of,
                 timeout,
-                &queue(client, step),
-                message(&step["message"]),
+                &open_queue(client, step),
+                parse_message(&step["message"]),
             )
         }
         "signal" => tx.signal(key, &step["value"]),
