@@ -11,7 +11,7 @@ use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line, print_table, warn};
 use super::units::pluralize;
-use crate::output::table::{lines, table};
+use crate::output::table::{multiline_cell, table};
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -131,7 +131,7 @@ async fn list(options: &Options) -> Result<(), Failure> {
             pattern,
             target,
             priority,
-            lines(definition.map(|(key, value)| format!("{key}: {}", text(value)))),
+            multiline_cell(definition.map(|(key, value)| format!("{key}: {}", text(value)))),
         ]);
     }
     if options.output == Format::Json {

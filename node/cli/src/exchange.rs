@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_done, print_json, print_table};
-use crate::output::table::{Table, lines, table};
+use crate::output::table::{Table, multiline_cell, table};
 
 #[derive(clap::Subcommand)]
 #[command(after_help = "\
@@ -170,8 +170,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Unbind(args) => {
             let topology = args.options.connect().await?.topology();
-            // Remove every binding that differs from the given one only in its labels, since they
-            // route alike.
+            // Ignore labels when looking for the bindings to remove, because labels do not affect
+            // routing.
             let is_it = |one: &Binding| {
                 let mut plain = one.clone();
                 plain.labels.clear();
@@ -333,7 +333,7 @@ pub(super) fn bindings_table(bindings: &[Binding]) -> Table {
                 .as_ref()
                 .map_or_else(|| name.clone(), |value| format!("{name}={value}"))
         });
-        let headers = lines(
+        let headers = multiline_cell(
             match_any
                 .then(|| "any of".to_owned())
                 .into_iter()

@@ -325,7 +325,7 @@ fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> 
             .map(ToString::to_string)
             .collect::<Vec<_>>()
             .join(", ");
-        // Usage is a sum over the partitions, and a quota applies to each.
+        // The usage shown is the total of all partitions, but each quota applies per partition.
         let each = if partition_shards.len() > 1 {
             " per partition"
         } else {

@@ -113,7 +113,7 @@ impl Options {
             client_key,
             token_file,
             namespace,
-        } = self.connection()?;
+        } = self.resolve_connection()?;
         let endpoint = endpoint.unwrap_or_else(|| "http://127.0.0.1:7400".into());
         let namespace = namespace.unwrap_or_else(|| "default".into());
         super::partition::check_namespace(&namespace)?;
@@ -136,7 +136,7 @@ impl Options {
         builder = match (&self.as_user, token_file) {
             (Some(user), _) => builder.password(user, self.password()?),
             (None, Some(file)) => {
-                let token = secret::read(Path::new(&file))?;
+                let token = secret::read_secret_file(Path::new(&file))?;
                 if Path::new(&file).is_file() {
                     builder.token_file(file)
                 } else {
@@ -167,12 +167,12 @@ impl Options {
     fn password(&self) -> Result<String, Failure> {
         static GIVEN: OnceLock<Result<String, Failure>> = OnceLock::new();
         GIVEN
-            .get_or_init(|| secret::password(self.password_file.as_deref()))
+            .get_or_init(|| secret::read_password(self.password_file.as_deref()))
             .clone()
     }
 
     /// Resolves the connection settings. Precedence: option, environment variable, context.
-    pub(super) fn connection(&self) -> Result<Context, Failure> {
+    pub(super) fn resolve_connection(&self) -> Result<Context, Failure> {
         Ok(self.override_context(Context::find(self.named_context().as_deref())?))
     }
 

@@ -64,7 +64,7 @@ pub(super) fn position_text(partition: Option<u32>, position: u64) -> String {
 }
 
 /// Returns ` in partition N`, or an empty string, to append to a position.
-pub(super) fn suffix(partition: Option<u32>) -> String {
+pub(super) fn partition_suffix(partition: Option<u32>) -> String {
     partition.map_or_else(String::new, |partition| {
         format!(" in partition {partition}")
     })
@@ -147,8 +147,8 @@ pub(super) async fn call_each<T>(
 
 /// The number of a queue's partitions; 0 if it is not partitioned.
 ///
-/// A user who may not see the queue gets 0 too. The command then uses the plain client, which
-/// covers all partitions or fails with PARTITION_REQUIRED.
+/// Also returns 0 if the user may not see the queue. The command then uses a client that is not
+/// bound to a partition. Its request either covers all partitions or fails with PARTITION_REQUIRED.
 pub(super) async fn count_partitions(client: &Client, queue: &str) -> Result<u32, Error> {
     match client.queues().partitions(queue).await {
         Err(error) if error.reason() == Some(&Reason::PermissionDenied) => Ok(0),
@@ -161,9 +161,8 @@ pub(super) async fn all_partitions_of(client: &Client, queue: &str) -> Result<Ve
     Ok(Part::all(client, count_partitions(client, queue).await?))
 }
 
-/// Warns about a queue's unresponsive partitions. `known` holds the partitions that were
-/// unresponsive at the previous call, and is updated. If they have not changed, there is no
-/// warning.
+/// Warns about a queue's unresponsive partitions, unless the same ones were unresponsive at the
+/// previous call. `known` remembers them between calls.
 pub(super) async fn warn_if_partitions_unresponsive(
     client: &Client,
     queue: &str,
@@ -237,7 +236,7 @@ impl OfQueue {
 
     /// Clients for the partition in `--partition`, or else for all partitions. A command that takes
     /// a position must name its partition.
-    pub(super) async fn each(
+    pub(super) async fn select_partitions(
         self,
         client: &Client,
         queue: &str,
@@ -277,7 +276,8 @@ impl OfNamespace {
         if let Some(number) = self.partition {
             return client.partition(number);
         }
-        if let Ok(Ok(parts)) = tokio::time::timeout(LOOKUP_MAX, self.each(&client)).await
+        if let Ok(Ok(parts)) =
+            tokio::time::timeout(LOOKUP_MAX, self.select_partitions(&client)).await
             && parts.len() > 1
         {
             warn(&format!(
@@ -290,7 +290,7 @@ impl OfNamespace {
     }
 
     /// Clients for the partition in `--partition`, or else for all of the namespace's partitions.
-    pub(super) async fn each(self, client: &Client) -> Result<Vec<Part>, Failure> {
+    pub(super) async fn select_partitions(self, client: &Client) -> Result<Vec<Part>, Failure> {
         if self.partition.is_some() {
             return Ok(vec![Part::new(client, self.partition)]);
         }

@@ -12,7 +12,7 @@ fn list_interface(above: &str, command: &Command, lines: &mut Vec<String>) {
         let required: Vec<String> = command
             .get_arguments()
             .filter(|arg| arg.is_required_set())
-            .map(id)
+            .map(argument_name)
             .collect();
         lines.extend([
             path.clone(),
@@ -30,7 +30,7 @@ fn list_interface(above: &str, command: &Command, lines: &mut Vec<String>) {
     }
 }
 
-fn id(arg: &Arg) -> String {
+fn argument_name(arg: &Arg) -> String {
     arg.get_index().map_or_else(
         || format!("--{}", arg.get_long().unwrap_or_default()),
         |index| format!("#{index}"),
@@ -50,22 +50,22 @@ fn argument_lines(arg: &Arg) -> Vec<String> {
         .map(|alias| format!("--{alias}"));
     let names = aliases
         .chain(arg.get_short().map(|short| format!("-{short}")))
-        .chain([id(arg)]);
+        .chain([argument_name(arg)]);
     let mut lines: Vec<String> = names.map(|name| name + value).collect();
     lines.extend(
         arg.get_env()
-            .map(|name| format!("{} ${}", id(arg), name.display())),
+            .map(|name| format!("{} ${}", argument_name(arg), name.display())),
     );
     lines.extend(
         arg.get_default_values()
             .iter()
-            .map(|value| format!("{} default {}", id(arg), value.display())),
+            .map(|value| format!("{} default {}", argument_name(arg), value.display())),
     );
     for value in arg.get_possible_values() {
         lines.extend(
             value
                 .get_name_and_aliases()
-                .map(|name| format!("{}={name}", id(arg))),
+                .map(|name| format!("{}={name}", argument_name(arg))),
         );
     }
     lines

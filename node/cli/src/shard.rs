@@ -334,13 +334,12 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
             ("moving", lag) => format!("moving: {moving}, {lag} entries behind"),
             (state, _) => state.replace('_', " "),
         };
-        let held =
-            namespaces(shard, layout)
-                .into_iter()
-                .map(|(name, partitions)| match partitions[..] {
-                    [] => name.to_owned(),
-                    _ => format!("{name} ({})", list_text(&partitions)),
-                });
+        let held = partitions_by_namespace(shard, layout)
+            .into_iter()
+            .map(|(name, partitions)| match partitions[..] {
+                [] => name.to_owned(),
+                _ => format!("{name} ({})", list_text(&partitions)),
+            });
         out.add_row(vec![
             shard.id.to_string().into(),
             pass_fail_cell(&state, shard.leader.is_some() && shard.tolerance >= 0),
@@ -431,7 +430,10 @@ fn state_name(shard: &ShardInfo) -> &'static str {
 
 /// The namespaces in a shard. A partitioned namespace is listed with the partitions that this shard
 /// holds.
-fn namespaces<'a>(shard: &'a ShardInfo, layout: &Layout) -> BTreeMap<&'a str, Vec<u32>> {
+fn partitions_by_namespace<'a>(
+    shard: &'a ShardInfo,
+    layout: &Layout,
+) -> BTreeMap<&'a str, Vec<u32>> {
     let everywhere = layout
         .shards
         .iter()
@@ -454,7 +456,7 @@ fn namespaces<'a>(shard: &'a ShardInfo, layout: &Layout) -> BTreeMap<&'a str, Ve
 }
 
 fn to_json(shard: &ShardInfo, layout: &Layout) -> Value {
-    let mut held = namespaces(shard, layout);
+    let mut held = partitions_by_namespace(shard, layout);
     let mut object = json!({
         "shard": shard.id,
         "state": state_name(shard),

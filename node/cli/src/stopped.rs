@@ -11,7 +11,7 @@ use quorate_storage::{DataDir, Error, shard_dirs};
 use super::Failure;
 
 /// The production components, except that corruption is an ordinary error instead of a fatal one.
-/// That is safe because an offline tool serves no clients, so no guarantee depends on it.
+/// That is safe because an offline tool serves no clients, so it cannot break a guarantee to them.
 pub(super) fn offline_components() -> Components {
     Components {
         on_fatal: Arc::new(|_| {}),

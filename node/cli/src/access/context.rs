@@ -167,7 +167,7 @@ pub(crate) async fn login(args: Login) -> Result<(), Failure> {
         .unwrap_or_else(|| all.current.get_or_insert_with(|| "default".into()).clone());
     let connection = Context {
         token_file: Some(path_text(&path)),
-        ..options.connection()?
+        ..options.resolve_connection()?
     };
     let before = all.context.insert(current, connection);
     let old = before.and_then(|before| before.token_file);

@@ -76,13 +76,13 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             .grant(&args.user, grant)
             .await
             .map(|()| "was granted the permissions")?,
-        Cmd::Remove(_) => remove(&client, &args.user, grant).await?,
+        Cmd::Remove(_) => revoke_grant(&client, &args.user, grant).await?,
     };
     print_done(&args.user, what, args.options.output)
 }
 
 /// Revokes a grant. A missing grant is only a warning, so that scripts can be rerun.
-async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static str, Failure> {
+async fn revoke_grant(client: &Client, user: &str, grant: Grant) -> Result<&'static str, Failure> {
     let users = client.users().list().await?;
     let before = users
         .into_iter()
@@ -106,7 +106,7 @@ async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static st
         if !had {
             warn(&format!(
                 "{user} had no grant {}",
-                describe(&Grant {
+                format_grant(&Grant {
                     permissions: vec![*permission],
                     ..grant.clone()
                 })
@@ -123,7 +123,7 @@ async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static st
             warn(&format!(
                 "{user} still has {permission} on {} through the grant {}",
                 grant.pattern,
-                describe(other)
+                format_grant(other)
             ));
         }
     }
@@ -155,7 +155,7 @@ fn overlaps(one: &Grant, other: &Grant, permission: Permission) -> bool {
 }
 
 /// Formats a grant, such as `publish,consume queue order* in shop`.
-pub(crate) fn describe(grant: &Grant) -> String {
+pub(crate) fn format_grant(grant: &Grant) -> String {
     let permissions: Vec<String> = grant.permissions.iter().map(ToString::to_string).collect();
     let Grant {
         namespace,

@@ -12,8 +12,8 @@ use serde_json::json;
 use crate::Failure;
 use crate::output::{Format, print_json, print_line};
 
-/// The destination of a new token: a file, written before the token is registered, or else standard
-/// output, written afterwards.
+/// Where a new token is written. A file is written before the token is registered with the cluster.
+/// Standard output is written after the registration.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct To {
     /// Write the token to this new file, readable only by its owner, instead of printing it.
@@ -82,7 +82,7 @@ impl To {
 }
 
 /// The first line of a file that only its owner and their group may read.
-pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+pub(crate) fn read_secret_file(path: &Path) -> Result<String, Failure> {
     let text = quorate_tls::secret(path).map_err(|e| {
         Failure::usage(
             e.to_string(),
@@ -101,9 +101,9 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
 }
 
 /// Reads a password from the first line of a file, or from the terminal without echo.
-pub(crate) fn password(file: Option<&Path>) -> Result<String, Failure> {
+pub(crate) fn read_password(file: Option<&Path>) -> Result<String, Failure> {
     if let Some(file) = file {
-        return read(file);
+        return read_secret_file(file);
     }
     let input = std::io::stdin();
     let Ok(shown) = termios::tcgetattr(&input) else {

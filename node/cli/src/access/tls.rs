@@ -185,8 +185,8 @@ pub(crate) fn issue_certificate(
     Ok(cluster.to_owned())
 }
 
-/// The CA certificate's parameters. Issuing a certificate builds them again to identify the issuer,
-/// so only the dates may vary between calls.
+/// The CA certificate's parameters. They are rebuilt to identify the issuer whenever a certificate
+/// is issued, so only the dates may vary between calls.
 fn authority_params(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
     params.distinguished_name = common_name(&format!("authority of {cluster}"));

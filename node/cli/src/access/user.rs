@@ -108,7 +108,11 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Create(args) => create(args).await,
         Cmd::List(args) => list(&args.options).await,
         Cmd::Password(args) => {
-            let password = args.new_password.as_deref().map(secret::read).transpose()?;
+            let password = args
+                .new_password
+                .as_deref()
+                .map(secret::read_secret_file)
+                .transpose()?;
             let users = args.options.connect_to(Needs::Shard(0)).await?.users();
             users.set_password(&args.name, password.as_deref()).await?;
             let what = if password.is_some() {
@@ -148,7 +152,11 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 async fn create(args: Create) -> Result<(), Failure> {
-    let password = args.new_password.as_deref().map(secret::read).transpose()?;
+    let password = args
+        .new_password
+        .as_deref()
+        .map(secret::read_secret_file)
+        .transpose()?;
     let grants = if args.admin {
         vec![Grant::admin()]
     } else {
@@ -199,12 +207,12 @@ async fn list(options: &Options) -> Result<(), Failure> {
                 0 => name.clone(),
                 ms => format!("{name} until {}", rfc3339(*ms)),
             });
-        let may = user.grants.iter().map(grant::describe);
+        let may = user.grants.iter().map(grant::format_grant);
         out.add_row([
             user.name.as_str().into(),
             if user.has_password { "yes" } else { "no" }.into(),
-            crate::output::table::lines(tokens),
-            crate::output::table::lines(may),
+            crate::output::table::multiline_cell(tokens),
+            crate::output::table::multiline_cell(may),
         ]);
     }
     print_table(&out)

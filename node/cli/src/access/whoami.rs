@@ -65,7 +65,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             print_line(&format!("{}, authenticated with {by}", me.name))?;
             me.grants
                 .iter()
-                .try_for_each(|grant| print_line(&format!("  {}", grant::describe(grant))))
+                .try_for_each(|grant| print_line(&format!("  {}", grant::format_grant(grant))))
         }
         (None, Format::Json) => print_json(&json!({ "name": null })),
         (None, Format::Table) => {

@@ -88,7 +88,7 @@ impl Object {
             .map_err(io::Error::from))
     }
 
-    pub(super) async fn names(&self) -> io::Result<Vec<String>> {
+    pub(super) async fn list_names(&self) -> io::Result<Vec<String>> {
         let found = self
             .store
             .list_with_delimiter(Some(&self.path))
@@ -106,8 +106,9 @@ impl Object {
     }
 }
 
-/// A credential provider that rejects credentials with control characters. It checks the
-/// credentials from a metadata or token service. The `AWS_…` variables are checked separately.
+/// Wraps a credential provider, and rejects credentials that contain control characters. This
+/// covers credentials from a metadata or token service. The `AWS_…` variables are checked
+/// separately.
 #[derive(Debug)]
 struct Checked(AwsCredentialProvider);
 

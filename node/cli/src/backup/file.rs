@@ -85,7 +85,7 @@ pub(super) fn read(from: impl AsyncRead + Unpin) -> impl Stream<Item = io::Resul
     })
 }
 
-pub(super) async fn names(dir: &Path) -> io::Result<Vec<String>> {
+pub(super) async fn list_file_names(dir: &Path) -> io::Result<Vec<String>> {
     let mut entries = fs::read_dir(dir).await?;
     let mut names = Vec::new();
     while let Some(entry) = entries.next_entry().await? {

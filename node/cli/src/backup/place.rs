@@ -137,8 +137,8 @@ impl Place {
     async fn list_names(&self) -> Result<Vec<String>, Failure> {
         let listed = match self {
             Self::Pipe => Ok(Vec::new()),
-            Self::File(dir) => file::names(dir).await,
-            Self::S3 { bucket, key } => async { Object::at(bucket, key)?.names().await }.await,
+            Self::File(dir) => file::list_file_names(dir).await,
+            Self::S3 { bucket, key } => async { Object::at(bucket, key)?.list_names().await }.await,
         };
         listed.map_err(|e| self.io_failure("list", &e))
     }

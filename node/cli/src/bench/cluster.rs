@@ -47,8 +47,8 @@ impl Cluster {
         // memory.
         let share = u64::from(args.window) * u64::from(args.producers) / u64::from(args.consumers);
         let credit = u32::try_from((share * 2).clamp(256, 16_384)).unwrap_or(16_384);
-        let producing = clients(args)?;
-        let consuming = clients(args)?;
+        let producing = create_clients(args)?;
+        let consuming = create_clients(args)?;
         let keys = args.keys.map(|count| Keys {
             count,
             next: Arc::default(),
@@ -86,7 +86,7 @@ impl Cluster {
 }
 
 /// One client per producer or consumer. Beyond `CONNECTIONS_MAX`, they share clients.
-fn clients(args: &Args) -> Result<Vec<Client>, Failure> {
+fn create_clients(args: &Args) -> Result<Vec<Client>, Failure> {
     (0..args.producers.max(args.consumers).min(CONNECTIONS_MAX))
         .map(|_| args.options.client())
         .collect()

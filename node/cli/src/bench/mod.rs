@@ -79,8 +79,8 @@ Examples:
     },
 }
 
-/// In `bench transact`, producers pause when the backlog reaches twice `--depth` per worker. This
-/// constant is the lower bound of that backlog limit.
+/// The lowest backlog limit in `bench transact`. Producers pause when the backlog reaches twice
+/// `--depth` per worker, or this many messages if that is more.
 const WAITING_MIN: u32 = 512;
 
 /// If consumers receive nothing for this long, the missing messages count as lost.
@@ -323,7 +323,7 @@ async fn run_transactions(
         ..args.load()
     };
     let outcome = Run::pipeline(&workflow, load).await?.finish().await;
-    let (steps, commit) = workflow.committed();
+    let (steps, commit) = workflow.commit_stats();
     let mut report = Report::new(
         Work::Transact(shape),
         args.size,

@@ -87,7 +87,7 @@ impl Workflow {
     }
 
     /// Returns the number of commits and their latency. Call it after all workers have finished.
-    pub(super) fn committed(mut self) -> (u64, Percentiles) {
+    pub(super) fn commit_stats(mut self) -> (u64, Percentiles) {
         let mut total = Tally::default();
         while let Ok(tally) = self.tallies.try_recv() {
             total.add(tally);

@@ -25,8 +25,8 @@ use super::plan::{Fault, Kind, Plan};
 use super::stage::{POLL, Sessions, Stage};
 use super::timeline::{Kind as Event, Place, Timeline};
 
-/// While workers are paused, the longest wait for the first acknowledgement by a replacement
-/// worker.
+/// A fault may pause the workers and start replacements. This is how long it waits for a
+/// replacement's first acknowledgement.
 const TAKEOVER_MAX: Duration = Duration::from_secs(8);
 /// How long replacement workers may run after their first acknowledgement, before the paused
 /// workers are resumed.
@@ -139,7 +139,7 @@ impl Faults {
         self.progress.lock().active.as_ref().is_some_and(lasts)
     }
 
-    pub(super) fn note(&self, text: impl Into<String>) {
+    pub(super) fn add_timeline_note(&self, text: impl Into<String>) {
         self.timeline.lock().add(Event::Note, text, Vec::new());
     }
 
@@ -186,7 +186,7 @@ impl Faults {
     }
 
     fn before_write(&self, state: &State, write: &Write) -> Option<Answer> {
-        let acknowledged = write.acknowledged();
+        let acknowledged = write.acked_messages();
         let is_ack = !acknowledged.is_empty();
         if let Some(mismatch) = &write.mismatch {
             self.progress
@@ -224,9 +224,12 @@ impl Faults {
             (Kind::KillBeforeStep, write.steps.len()),
             (
                 Kind::IsolateLeader,
-                write.settles.len() + write.published() + usize::from(write.run.is_some()),
+                write.settles.len() + write.publish_count() + usize::from(write.run.is_some()),
             ),
-            (Kind::FillQueue, fillable.map_or(0, |_| write.published())),
+            (
+                Kind::FillQueue,
+                fillable.map_or(0, |_| write.publish_count()),
+            ),
         ];
         let begun = self.trigger(
             &occurred,
@@ -259,16 +262,16 @@ impl Faults {
             return answer;
         };
         let published = write.record(reply, &mut self.timeline.lock());
-        let acknowledged = write.acknowledged();
+        let acknowledged = write.acked_messages();
         let is_publish = !write.batches.is_empty();
         let occurred = [
             (Kind::KillAfterAck, acknowledged.len()),
             (Kind::KillAfterStep, write.steps.len()),
             (Kind::PauseWorker, acknowledged.len()),
-            (Kind::LoseResponse, write.published()),
+            (Kind::LoseResponse, write.publish_count()),
             (
                 Kind::KillLeader,
-                write.settles.len() + write.published() + usize::from(write.run.is_some()),
+                write.settles.len() + write.publish_count() + usize::from(write.run.is_some()),
             ),
         ];
         match self.trigger(
@@ -284,7 +287,8 @@ impl Faults {
         }
     }
 
-    /// Ends each fault that begins. Returns only if recovering from a fault fails.
+    /// Waits for each fault to begin, and then ends it. Returns only if recovering from a fault
+    /// fails.
     pub(super) async fn end_faults(&self, stage: &Stage) -> io::Error {
         loop {
             self.begun.notified().await;
@@ -322,7 +326,7 @@ impl Faults {
             | Kind::KillAfterStep => {
                 drop(std::mem::take(&mut *stage.workers.lock()));
                 stage.start_workers(false)?;
-                self.note("workers restarted");
+                self.add_timeline_note("workers restarted");
                 sleep(fault.duration).await;
                 stage.end_abandoned_sessions(sessions, since).await;
             }
@@ -340,17 +344,17 @@ impl Faults {
                 sleep(fault.duration).await;
                 if let Some(node) = leader {
                     stage.nodes.restart(node).await?;
-                    self.note(format!("{} restarted", Nodes::name(node)));
+                    self.add_timeline_note(format!("{} restarted", Nodes::name(node)));
                 }
             }
             Kind::IsolateLeader => {
                 sleep(fault.duration).await;
                 stage.nodes.partition([].into());
-                self.note("network healed");
+                self.add_timeline_note("network healed");
             }
             Kind::FillQueue => {
                 sleep(fault.duration).await;
-                self.note("the queue has room again");
+                self.add_timeline_note("the queue has room again");
             }
         }
         stage.nodes.await_leader().await.map(drop)
@@ -399,7 +403,7 @@ impl Faults {
             .active
             .iter_mut()
             .for_each(|active| active.holds_check = false);
-        self.note("the paused workers resumed");
+        self.add_timeline_note("the paused workers resumed");
         stage.signal_workers(Signal::CONT);
         sleep(IDLE).await;
         stage.signal_check(Signal::CONT);

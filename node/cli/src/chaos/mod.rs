@@ -1,5 +1,5 @@
-//! `quorate chaos`: runs a user's workers and check under fault plans, and reduces a plan that
-//! fails.
+//! `quorate chaos`: runs a user's workers and check command while injecting faults. If the check
+//! fails, looks for a smaller set of faults that still makes it fail.
 
 mod faults;
 pub(crate) mod fixture;
@@ -294,7 +294,7 @@ impl Search {
         let Some((last, earlier)) = faults.split_last() else {
             return Ok(true);
         };
-        'plans: for fault in std::iter::once(last.clone()).chain(last.variants()) {
+        'plans: for fault in std::iter::once(last.clone()).chain(last.with_other_durations()) {
             let plan = Plan([earlier, std::slice::from_ref(&fault)].concat());
             let mut latest = None;
             for _ in 0..CONFIRMATIONS + u32::from(fault != *last) {
@@ -332,8 +332,8 @@ impl Search {
         let command = self.args.command_for(&trial.injected, repeat);
         let report = Report::new(seed, &trial, command);
         match self.args.output {
-            Format::Json => print_json(&report.json())?,
-            Format::Table => print_line(&report.text())?,
+            Format::Json => print_json(&report.to_json())?,
+            Format::Table => print_line(&report.render_text())?,
         }
         let action = match report.write(&self.args.report_dir) {
             Ok(path) => format!("open {} for the full timeline", path.display()),

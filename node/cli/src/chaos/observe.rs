@@ -1,4 +1,5 @@
-//! Finds out which messages each of the cluster's commands, replies and effects concerns.
+//! Maps the cluster's commands, replies and deliveries to the messages that they affect, for the
+//! timeline of a chaos test.
 
 use std::collections::BTreeMap;
 
@@ -26,8 +27,7 @@ pub(super) struct Write {
     namespace: String,
     pub settles: Vec<(Outcome, Place)>,
     pub batches: Vec<PublishTo>,
-    /// Identifies the write across retries: whether it is a transaction, its producer and its
-    /// sequence number.
+    /// Identifies the write across retries, as (is a transaction, producer, sequence number).
     pub identity: Option<(bool, u64, u64)>,
     /// The workflow run whose journal this write extends, with a description of each entry and of
     /// the run's end.
@@ -176,7 +176,7 @@ impl Write {
 
     /// The messages that this write acknowledges. Recording a local step's result counts as
     /// acknowledging the run's message.
-    pub(super) fn acknowledged(&self) -> Vec<Place> {
+    pub(super) fn acked_messages(&self) -> Vec<Place> {
         let run = self
             .run
             .iter()
@@ -191,7 +191,7 @@ impl Write {
     }
 
     /// The number of messages that this write publishes.
-    pub(super) fn published(&self) -> usize {
+    pub(super) fn publish_count(&self) -> usize {
         self.batches.iter().map(|batch| batch.lengths.len()).sum()
     }
 

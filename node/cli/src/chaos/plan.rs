@@ -38,7 +38,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The kinds that a seed draws by default. Adding one would change the plan of every seed.
+    /// The kinds of fault that a seed draws by default. Adding one would change every seed's plan.
     pub(super) const DRAWN: [Self; 7] = [
         Self::KillBeforeAck,
         Self::KillAfterAck,
@@ -153,7 +153,7 @@ impl Fault {
     }
 
     /// Copies of this fault with each of the other possible durations, longest first.
-    pub(super) fn variants(&self) -> Vec<Self> {
+    pub(super) fn with_other_durations(&self) -> Vec<Self> {
         let all = BTreeSet::from_iter(
             self.kind
                 .durations_ms()

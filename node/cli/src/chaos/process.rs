@@ -110,7 +110,7 @@ impl Group {
     /// The command's descendants in other process groups, such as those of `timeout` or of a
     /// daemon.
     fn escaped_descendants(&self) -> Vec<Pid> {
-        let all = processes();
+        let all = list_processes();
         let group = Pid::from_child(&self.leader).as_raw_pid();
         let is_marked = |pid| {
             let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
@@ -202,7 +202,7 @@ impl Drop for Workspace {
     }
 }
 
-pub(super) fn shell(line: &str) -> Vec<OsString> {
+pub(super) fn shell_command(line: &str) -> Vec<OsString> {
     ["/bin/sh", "-c", line].map(OsString::from).into()
 }
 
@@ -216,7 +216,10 @@ pub(super) fn adopt_orphans() -> io::Result<()> {
 /// Kills and reaps leftover child processes. `spared` lists the children to keep: those started
 /// before the user's commands.
 pub(super) fn kill_orphans(spared: &[Pid]) {
-    while let Some(child) = children().into_iter().find(|child| !spared.contains(child)) {
+    while let Some(child) = list_child_pids()
+        .into_iter()
+        .find(|child| !spared.contains(child))
+    {
         if kill_process(child, Signal::KILL)
             .and_then(|()| waitpid(Some(child), WaitOptions::empty()))
             .is_err()
@@ -226,8 +229,8 @@ pub(super) fn kill_orphans(spared: &[Pid]) {
     }
 }
 
-pub(super) fn children() -> Vec<Pid> {
-    let own = processes()
+pub(super) fn list_child_pids() -> Vec<Pid> {
+    let own = list_processes()
         .into_iter()
         .filter(|(_, its)| its.parent == getpid().as_raw_pid());
     own.filter_map(|(pid, _)| Pid::from_raw(pid)).collect()
@@ -239,7 +242,7 @@ struct Process {
 }
 
 /// All processes by id; empty on systems without `/proc`.
-fn processes() -> BTreeMap<i32, Process> {
+fn list_processes() -> BTreeMap<i32, Process> {
     let read = |entry: io::Result<fs::DirEntry>| {
         let entry = entry.ok()?;
         let pid = entry.file_name().to_str()?.parse().ok()?;

@@ -34,7 +34,7 @@ pub(super) struct Report<'a> {
 
 impl<'a> Report<'a> {
     pub(super) fn new(seed: Option<u64>, trial: &'a Trial, command: String) -> Self {
-        let affected = trial.timeline.affected();
+        let affected = trial.timeline.affected_messages();
         let output = trial.outputs.first().map_or("", |(_, output)| output);
         let followed = suspects::choose(&trial.timeline, &affected, output);
         Self {
@@ -61,7 +61,7 @@ impl<'a> Report<'a> {
     }
 
     /// The timeline's faults, and the events of the messages that `is_shown` selects.
-    fn events(&self, is_shown: impl Fn(&Place) -> bool) -> impl Iterator<Item = &Event> {
+    fn select_events(&self, is_shown: impl Fn(&Place) -> bool) -> impl Iterator<Item = &Event> {
         let is_general = |event: &Event| matches!(event.kind, Kind::Fault | Kind::Note);
         self.trial
             .timeline
@@ -116,7 +116,7 @@ impl<'a> Report<'a> {
         })
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn render_text(&self) -> String {
         let mut text = String::new();
         let is_relevant = |name: &String| name == "check" || self.trial.exited.contains(name);
         for (name, output) in self
@@ -172,7 +172,7 @@ impl<'a> Report<'a> {
         masked(&text).into_owned()
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         let Trial {
             injected,
             status,
@@ -192,7 +192,7 @@ impl<'a> Report<'a> {
             "faults": Vec::from_iter(injected.0.iter().map(ToString::to_string)),
             "command": self.command,
             "affected": Vec::from_iter(messages),
-            "timeline": Vec::from_iter(self.events(|place| self.affected.contains_key(place))),
+            "timeline": Vec::from_iter(self.select_events(|place| self.affected.contains_key(place))),
             "events_omitted": timeline.omitted,
             "exited": exited,
             "mismatch": self.trial.mismatch,
@@ -200,7 +200,7 @@ impl<'a> Report<'a> {
         })
     }
 
-    fn html(&self) -> String {
+    fn render_html(&self) -> String {
         let headline = escape_html(&self.headline());
         let command = escape_html(&self.command);
         let mut html = format!(
@@ -208,15 +208,16 @@ impl<'a> Report<'a> {
              <title>quorate chaos: {headline}</title><style>{STYLE}</style>\n<h1>quorate chaos: {headline}</h1>\n\
              <h2>To repeat it</h2><pre>{command}</pre><p>{TIMING}</p>\n<h2>Timeline</h2>\n"
         );
-        html += &self.table(self.events(|place| self.followed.contains(&place)));
+        html += &self.render_html_table(self.select_events(|place| self.followed.contains(&place)));
         let _ = writeln!(
             html,
             "<details><summary>All {} affected messages</summary>",
             self.affected.len()
         );
-        html += &self.table(self.events(|place| self.affected.contains_key(place)));
+        html +=
+            &self.render_html_table(self.select_events(|place| self.affected.contains_key(place)));
         html += "</details>\n<details><summary>The first 10,000 events of all messages</summary>\n";
-        html += &self.table(self.events(|_| true).take(10_000));
+        html += &self.render_html_table(self.select_events(|_| true).take(10_000));
         html += "</details>\n";
         for (name, output) in self
             .trial
@@ -233,7 +234,7 @@ impl<'a> Report<'a> {
         html + "</html>\n"
     }
 
-    fn table<'e>(&self, events: impl Iterator<Item = &'e Event>) -> String {
+    fn render_html_table<'e>(&self, events: impl Iterator<Item = &'e Event>) -> String {
         let mut html = "<table><tr><th>Time<th>Message<th>Event<th>Content</tr>\n".to_owned();
         for event in events {
             let class = if event.kind == Kind::Fault {
@@ -263,10 +264,10 @@ impl<'a> Report<'a> {
         std::fs::create_dir_all(directory)?;
         std::fs::write(
             directory.join("report.json"),
-            format!("{:#}\n", self.json()),
+            format!("{:#}\n", self.to_json()),
         )?;
         let page = directory.join("report.html");
-        std::fs::write(&page, self.html()).map(|()| page)
+        std::fs::write(&page, self.render_html()).map(|()| page)
     }
 }
 
@@ -339,7 +340,7 @@ mod tests {
             exited: Vec::new(),
             mismatch: None,
         };
-        let text = Report::new(None, &trial, String::new()).text();
+        let text = Report::new(None, &trial, String::new()).render_text();
         let rows = Vec::from_iter(text.lines().filter(|line| line.contains(" s  ")));
         let has = |words: [&str; 2]| {
             rows.iter()

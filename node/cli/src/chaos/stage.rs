@@ -124,7 +124,7 @@ impl Stage {
                 let group = self.start_command_with_gateway(
                     &self.workers_gateway,
                     &name,
-                    &process::shell(command),
+                    &process::shell_command(command),
                 )?;
                 workers.push(Worker {
                     index,

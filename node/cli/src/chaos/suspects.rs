@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::timeline::{Content, Kind, Place, Reason, Timeline};
 
 const REPEATED_MAX: usize = 4;
-/// The report also shows messages that a fault targeted, but that were not redelivered or
-/// duplicated. This is the limit on their number, unless the repeated messages leave more of the
-/// `REPEATED_MAX` places unused.
+/// How many messages the report shows that a fault targeted, but that were not redelivered or
+/// duplicated. It shows more if that is needed to reach `REPEATED_MAX` messages in total.
 const OTHERS_MAX: usize = 2;
 
 /// Chooses the messages that the report follows. Redelivered and duplicated messages come first.
@@ -17,14 +16,14 @@ pub(super) fn choose<'a>(
     affected: &BTreeMap<&'a Place, Reason>,
     output: &str,
 ) -> Vec<&'a Place> {
-    let output_words: BTreeSet<&str> = words(output).collect();
+    let output_words: BTreeSet<&str> = split_words(output).collect();
     let mentioned = |place: &Place| -> BTreeSet<&str> {
         let Some(Content { id, key, body, .. }) = timeline.contents.get(place) else {
             return BTreeSet::new();
         };
         [id, key, body]
             .into_iter()
-            .flat_map(|text| words(text))
+            .flat_map(|text| split_words(text))
             .filter(|word| output_words.contains(word))
             .collect()
     };
@@ -60,7 +59,7 @@ pub(super) fn choose<'a>(
         .collect()
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
+fn split_words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it))
         .filter(|word| !word.is_empty())
 }

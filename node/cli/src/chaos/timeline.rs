@@ -94,7 +94,7 @@ pub(super) struct Content {
 pub(super) enum Reason {
     /// A fault targeted the message.
     Hit,
-    /// The message's queue got the same body again after a fault.
+    /// The same body was published to the message's queue again after a fault.
     Duplicate,
     /// The message was redelivered after a later message with the same key had been settled. Both
     /// messages get this reason.
@@ -177,7 +177,7 @@ impl Timeline {
         }
     }
 
-    pub(super) fn affected(&self) -> BTreeMap<&Place, Reason> {
+    pub(super) fn affected_messages(&self) -> BTreeMap<&Place, Reason> {
         let mut found = BTreeMap::new();
         let mut first = BTreeMap::new();
         let mut is_after_fault = false;

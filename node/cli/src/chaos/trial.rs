@@ -62,7 +62,7 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     let workspace = process::Workspace::new().map_err(cluster_start_failure)?;
     let faults = Arc::new(Faults::new(plan));
     let began = Instant::now();
-    let spared = process::children();
+    let spared = process::list_child_pids();
     let logs = workspace.path();
     let scratch = workspace.path().join("user");
     std::fs::create_dir(&scratch).map_err(cluster_start_failure)?;
@@ -126,7 +126,7 @@ impl Run<'_> {
         loop {
             let wait = self.stage.nodes.await_idle(idle, may_skip).await;
             self.faults
-                .note(format!("the clock skips {}", format_age(wait)));
+                .add_timeline_note(format!("the clock skips {}", format_age(wait)));
             if let Err(error) = self.stage.nodes.advance(wait).await {
                 return error;
             }
@@ -139,7 +139,7 @@ impl Run<'_> {
         if let Some(line) = &self.args.setup {
             let mut setup = self
                 .stage
-                .start("setup", &process::shell(line))
+                .start("setup", &process::shell_command(line))
                 .map_err(not_run)?;
             let ended = timeout(self.args.timeout, async {
                 loop {
@@ -234,7 +234,7 @@ impl Run<'_> {
                 return Err(self.command_failure(&name, NOT_FOUND));
             }
             self.faults
-                .note(format!("{name} exited with status {status}"));
+                .add_timeline_note(format!("{name} exited with status {status}"));
             let is_delivered = || {
                 self.faults
                     .timeline

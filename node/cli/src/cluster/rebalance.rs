@@ -95,8 +95,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Whether a planned move will run. Some moves run even while balancing is paused: moves of shard
-/// 0, moves that add a missing replica, and moves of a replica off a leaving node.
+/// Whether a planned replica move will run. While balancing is paused, a move still runs if it
+/// concerns shard 0, adds a missing replica, or takes a replica off a leaving node.
 fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
     let is_leaving = |name: &String| {
         layout

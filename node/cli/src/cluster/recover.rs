@@ -85,8 +85,9 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
     {
         return Ok(cluster.recover(name).await?);
     }
-    // Require a quorum in shard 0, which must record the recovery in the catalogue at once. Without
-    // that record, replacement replicas could serve beside the recovered replica.
+    // Require a quorum in shard 0, because it must record the recovery in the catalogue at once.
+    // Without that record, replicas that were created to replace the lost ones could serve beside
+    // the recovered replica.
     if layout.shards[0].tolerance < 0 {
         return Err(Failure::new(
             "shard 0 has no quorum",

@@ -164,9 +164,9 @@ fn read(file: &str) -> Result<Document, Failure> {
     })
 }
 
-/// The YAML parser's limits for a file of this size. The parser's default limits are too low for
-/// ordinary files. These limits only stop YAML aliases from expanding a small file further than the
-/// maximum number of queues in a namespace could need.
+/// The YAML parser's limits for a file of this size. The parser's defaults are too low for ordinary
+/// files. The raised limits still keep YAML aliases from expanding a small file without bound: they
+/// allow only what a namespace with the maximum number of queues could need.
 fn parser_limits(bytes: usize) -> serde_saphyr::Options {
     const EVENTS_PER_QUEUE: usize = 200;
     let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;

@@ -68,8 +68,8 @@ pub(super) enum Action {
     Revoke(Grant),
 }
 
-/// Plans the steps in dependency order: queues before the rules that forward to them, and
-/// revocations last.
+/// Plans the steps in dependency order. A queue is created before any rule that forwards to it, and
+/// grants are revoked last.
 pub(super) fn plan(existing: &Document, wanted: &Document) -> Result<Vec<Step>, Failure> {
     if existing.users.is_empty() && !wanted.users.is_empty() {
         return Err(Failure::new(
@@ -183,9 +183,9 @@ fn check_partition_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(),
     }
 }
 
-/// Finds existing subscriptions that are missing from their queue's list of subscriptions in the
-/// file. Queues without such a list are skipped. An import keeps these subscriptions, so they go on
-/// retaining messages.
+/// Finds the subscriptions that exist in the cluster but are not in the file. Skips a queue if the
+/// file has no list of subscriptions for it. An import does not delete unlisted subscriptions, so
+/// they go on retaining messages.
 pub(super) fn unlisted_subscriptions(existing: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {
@@ -544,14 +544,14 @@ impl Plan {
             self.add(
                 &[name],
                 Action::Grant(more.clone()),
-                vec![format!("+ {}", grant::describe(more))],
+                vec![format!("+ {}", grant::format_grant(more))],
             );
         }
         for less in old.iter().filter(|one| !new.contains(one)) {
             self.add(
                 &[name],
                 Action::Revoke(less.clone()),
-                vec![format!("- {}", grant::describe(less))],
+                vec![format!("- {}", grant::format_grant(less))],
             );
         }
     }

@@ -133,8 +133,9 @@ impl Subscription {
             max_lag: settings.max_lag.unwrap_or(0),
             on_lag: settings.on_lag.unwrap_or_default().try_into()?,
             filter: subject,
-            filter_headers: non_default(headers)
-                .map(|all| json::headers(all.iter().map(|(name, value)| (&name[..], &value[..])))),
+            filter_headers: non_default(headers).map(|all| {
+                json::headers_to_json(all.iter().map(|(name, value)| (&name[..], &value[..])))
+            }),
             forward: Forward {
                 exhausted,
                 parked,

@@ -1,7 +1,7 @@
 //! Recognizes commands and options from other brokers and suggests the Quorate equivalent.
 //!
-//! A suggestion by spelling alone would mislead: it offers `delete` for `declare`, and `--park` for
-//! `--ack`.
+//! Suggestions based on similar spelling would mislead. They would offer `delete` for `declare`,
+//! and `--park` for `--ack`.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
@@ -90,8 +90,8 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
     let ContextValue::String(word) = error.get(context)? else {
         return None;
     };
-    // Report a word that may contain a secret without quoting it. clap's own error would print the
-    // word.
+    // If the rejected word may contain a secret, report the error without quoting the word. clap's
+    // own error would print it.
     if ["://", "password=", "whsec_"]
         .iter()
         .any(|mark| word.contains(mark))
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use crate::help::command;
 
-    fn advice(line: &str) -> Option<String> {
+    fn hint_for_command(line: &str) -> Option<String> {
         explain(&command().try_get_matches_from(line.split(' ')).unwrap_err())
             .map(|failure| failure.action)
     }
@@ -158,13 +158,13 @@ mod tests {
                     "quorate"
                 };
                 assert_eq!(
-                    advice(&format!("{subcommand} {word}")).as_deref(),
+                    hint_for_command(&format!("{subcommand} {word}")).as_deref(),
                     Some(*wanted),
                     "{word}"
                 );
             }
         }
-        assert!(advice("quorate receive q --group=billing").is_some());
+        assert!(hint_for_command("quorate receive q --group=billing").is_some());
     }
 
     #[test]
@@ -174,7 +174,8 @@ mod tests {
             "quorate queue --endpoint x list",
         ] {
             assert!(
-                advice(line).is_some_and(|advice| advice.contains("after the subcommand")),
+                hint_for_command(line)
+                    .is_some_and(|advice| advice.contains("after the subcommand")),
                 "{line}"
             );
         }
@@ -187,7 +188,7 @@ mod tests {
             "quorate publish q please send",
             "quorate stat q --outptu json",
         ] {
-            assert_eq!(advice(line), None, "{line}");
+            assert_eq!(hint_for_command(line), None, "{line}");
         }
     }
 

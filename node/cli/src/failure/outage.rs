@@ -159,7 +159,7 @@ pub(crate) async fn explain_failure(mut failure: Failure, options: &Options) -> 
         .shards
         .iter()
         .partition(|it| it.active && (it.tolerance < 0 || it.leader.is_none()));
-    // Prefer to blame the shard that the client's error names. If that shard is up, it may have
+    // Prefer to report the shard that the client's error names. If that shard is up, it may have
     // been waiting for another shard of the namespace.
     let called = |shard: &ShardInfo| {
         [mark(shard), format!("shard {} has no leader", shard.id)]

@@ -129,7 +129,12 @@ pub(super) fn message_fields(
         priority: priority as u8,
         ..Meta::default()
     };
-    Ok(json::message(position, published_at_ms, &meta, &body))
+    Ok(json::message_to_json(
+        position,
+        published_at_ms,
+        &meta,
+        &body,
+    ))
 }
 
 pub(super) fn print_kv(rows: &impl Read, namespace: &str) -> Result<(), Failure> {

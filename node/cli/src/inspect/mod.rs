@@ -107,7 +107,7 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
 /// Fails if this shard holds partitions of the namespace, but not partition 0. Without
 /// `--partition` the command reads partition 0, so the namespace's queues would seem not to exist.
 fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
-    let all = overview::namespaces(rows)?;
+    let all = overview::list_namespaces(rows)?;
     let own = all
         .iter()
         .map(|name| split(name))

@@ -30,7 +30,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
         .map_or(0, |id| id.index);
     let time = rfc3339(read::now_ms(&rows).map_err(ReadError::from)?);
     let mut in_transit = BTreeMap::<String, u64>::new();
-    for outbox in super::transit::outboxes(&rows)? {
+    for outbox in super::transit::read_data_outboxes(&rows)? {
         *in_transit.entry(outbox.namespace).or_default() += outbox.messages;
     }
     if output == Format::Json {
@@ -56,7 +56,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
             "committed": committed,
             "time": time,
             "in_transit": in_transit.values().sum::<u64>(),
-            "subscriptions": subscriptions(&rows)?.into_iter().map(one).collect::<Vec<_>>(),
+            "subscriptions": read_subscription_stats(&rows)?.into_iter().map(one).collect::<Vec<_>>(),
         }));
     }
     print_line(&format!(
@@ -74,7 +74,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
         "PARKED",
         "SIZE",
     ]);
-    for ([namespace, queue, name], stat) in subscriptions(&rows)? {
+    for ([namespace, queue, name], stat) in read_subscription_stats(&rows)? {
         let figures = [
             stat.length.to_string(),
             stat.parked.to_string(),
@@ -95,9 +95,9 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
 }
 
 /// All subscriptions' statistics, with their namespace, queue and subscription names.
-fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError> {
+fn read_subscription_stats(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError> {
     let mut found = Vec::new();
-    for namespace in namespaces(rows)? {
+    for namespace in list_namespaces(rows)? {
         for queue in collect_names(
             |after| read::queues(rows, &namespace, after, 0),
             |one| one.name,
@@ -114,7 +114,7 @@ fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError
 }
 
 /// The internal namespace names, which include the partition number except for partition 0.
-pub(super) fn namespaces(rows: &impl Read) -> Result<Vec<String>, ReadError> {
+pub(super) fn list_namespaces(rows: &impl Read) -> Result<Vec<String>, ReadError> {
     collect_names(|after| read::namespaces(rows, after, 0), |one| one.name)
 }
 

@@ -12,7 +12,7 @@ use crate::output::json::put_bytes;
 use crate::output::print_json;
 
 /// The outboxes that hold messages, or steps of fan-ins and events.
-pub(super) fn outboxes(rows: &impl Read) -> Result<Vec<Outbound>, ReadError> {
+pub(super) fn read_data_outboxes(rows: &impl Read) -> Result<Vec<Outbound>, ReadError> {
     let mut all = read::outboxes(rows, None)?;
     all.retain(|outbox| outbox.cargo != Cargo::Definitions);
     Ok(all)
@@ -23,7 +23,7 @@ pub(super) fn print(rows: &impl Read, namespace: &str, queue: Option<&str>) -> R
     let is_wanted = |outbox: &Outbound| {
         outbox.namespace == namespace && queue.is_none_or(|name| name == outbox.queue)
     };
-    outboxes(rows)?
+    read_data_outboxes(rows)?
         .into_iter()
         .filter(is_wanted)
         .try_for_each(|outbox| print_outbox(rows, &outbox))

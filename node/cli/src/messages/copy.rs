@@ -68,7 +68,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let parts = tokio::select! {
         biased;
         () = stop.requested() => return Err(Failure::new("interrupted", "run the command again")),
-        parts = args.part.each(&client, &args.queue, args.excerpt.ends_at_position()) => parts?,
+        parts = args.part.select_partitions(&client, &args.queue, args.excerpt.ends_at_position()) => parts?,
     };
     if client
         .queues()

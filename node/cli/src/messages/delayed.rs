@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::clock::now_ms;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{OfQueue, Part, suffix, with_partition};
+use crate::partition::{OfQueue, Part, partition_suffix, with_partition};
 use crate::units::{duration, parse_time};
 
 #[derive(clap::Subcommand)]
@@ -154,7 +154,7 @@ fn print_result(
         Format::Table => match message.which() {
             Which::At(position) => print_line(&format!(
                 "{what} {position}{} of {queue}",
-                suffix(part.number)
+                partition_suffix(part.number)
             )),
             Which::Id(id) => print_line(&format!("{what} {id} of {queue}")),
         },

@@ -153,10 +153,10 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::List(args) => {
             let client = args.watch.connect(&args.options).await?;
             let render = async |frame: &mut Frame| {
-                let parts = args.part.each(&client).await?;
+                let parts = args.part.select_partitions(&client).await?;
                 let mut out = table(&["KEY", "VERSION", "EXPIRES", "VALUE"]).partitioned(&parts);
                 for part in &parts {
-                    list(part, &args.prefix, &mut out, frame).await?;
+                    list_partition_keys(part, &args.prefix, &mut out, frame).await?;
                 }
                 if frame.format == Format::Json {
                     Ok(())
@@ -198,7 +198,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 ));
             }
             let mut deleted = 0;
-            for part in part.each(&options.connect().await?).await? {
+            for part in part.select_partitions(&options.connect().await?).await? {
                 deleted += part
                     .client
                     .kv()
@@ -293,7 +293,7 @@ async fn get(args: Get) -> Result<(), Failure> {
     args.watch.show(&args.options, render).await
 }
 
-async fn list(
+async fn list_partition_keys(
     part: &Part,
     prefix: &str,
     out: &mut Table,

@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::options::Options;
 use crate::output::json::{printable, put_bytes};
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{OfQueue, Part, call_each, suffix, with_partition};
+use crate::partition::{OfQueue, Part, call_each, partition_suffix, with_partition};
 use crate::units::{duration, rfc3339};
 
 #[derive(clap::Subcommand)]
@@ -74,7 +74,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             wait,
         } => {
             let client = options.connect().await?;
-            let parts = part.each(&client, &queue, false).await?;
+            let parts = part.select_partitions(&client, &queue, false).await?;
             let client = if let [only] = &parts[..] {
                 &only.client
             } else {
@@ -202,7 +202,7 @@ fn status_lines(status: &MessageStatus, partition: Option<u32>) -> Vec<String> {
         ("state", state),
         (
             "position",
-            format!("{}{}", status.position, suffix(partition)),
+            format!("{}{}", status.position, partition_suffix(partition)),
         ),
         ("attempt", status.attempt.to_string()),
         ("published", rfc3339(status.published_at_ms)),

@@ -13,7 +13,7 @@ use crate::monitor::watch::Watch;
 use crate::options::Options;
 use crate::output::frame::Frame;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{OfQueue, Part, call_each, suffix, with_partition};
+use crate::partition::{OfQueue, Part, call_each, partition_suffix, with_partition};
 use crate::units::pluralize;
 
 #[derive(clap::Subcommand)]
@@ -188,7 +188,7 @@ impl Which {
             .conditions
             .iter()
             .any(|one| matches!(one, Condition::Positions(..)));
-        part.each(client, queue, has_position).await
+        part.select_partitions(client, queue, has_position).await
     }
 
     fn selector(&self) -> Result<Selector, Failure> {
@@ -249,8 +249,8 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             };
             args.watch.show(&args.options, render).await
         }
-        Cmd::Redrive(args) => unpark(args, true).await,
-        Cmd::Discard(args) => unpark(args, false).await,
+        Cmd::Redrive(args) => redrive_or_discard(args, true).await,
+        Cmd::Discard(args) => redrive_or_discard(args, false).await,
         Cmd::Move(args) => move_messages(args).await,
     }
 }
@@ -334,7 +334,7 @@ fn print_dry_run(past: &str, found: u64, output: Format) -> Result<(), Failure> 
     }
 }
 
-async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
+async fn redrive_or_discard(args: Unpark, redrive: bool) -> Result<(), Failure> {
     let selector = args.which.selector()?;
     let past = if redrive { "redriven" } else { "discarded" };
     let parts = args
@@ -379,7 +379,7 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
         [] => String::new(),
         [(number, job)] => format!(
             "; job {job}{} continues with the rest in the background",
-            suffix(number)
+            partition_suffix(number)
         ),
         _ => format!(
             "; {} jobs continue with the rest in the background",

@@ -8,7 +8,7 @@ use super::decode::Decoder;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::frame::Frame;
-use crate::output::json::{message, printable};
+use crate::output::json::{message_to_json, printable};
 use crate::output::table::table;
 use crate::output::{Format, note_truncated, print_json, print_table};
 use crate::partition::{OfQueue, Part, with_partition};
@@ -81,7 +81,7 @@ pub(crate) async fn list_parked(
         if frame.format == Format::Json {
             return frame.json(&with_partition(part.number, to_json(peeked, None)));
         }
-        let [position, _, _, attempt, published, key, body] = row(peeked, None);
+        let [position, _, _, attempt, published, key, body] = table_row(peeked, None);
         let reason = match peeked.failures.last() {
             _ if peeked.with_key => "parked with its key".to_owned(),
             failure => failure.map_or_else(String::new, |failure| failure.reason.clone()),
@@ -151,7 +151,7 @@ async fn for_each_parked(
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let parts = args
         .part
-        .each(&args.options.connect().await?, &args.queue, args.from != 0)
+        .select_partitions(&args.options.connect().await?, &args.queue, args.from != 0)
         .await?;
     let mut left = args.count;
     let mut out = table(&[
@@ -196,7 +196,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                     Format::Json => {
                         print_json(&with_partition(part.number, to_json(peeked, decoded)))?
                     }
-                    Format::Table => out.add_row_in(part, row(peeked, decoded)),
+                    Format::Table => out.add_row_in(part, table_row(peeked, decoded)),
                 }
             }
             if page.next_position <= what.from_position {
@@ -214,7 +214,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn row(peeked: &PeekedMessage, decoded: Option<&str>) -> [String; 7] {
+fn table_row(peeked: &PeekedMessage, decoded: Option<&str>) -> [String; 7] {
     [
         peeked.position.to_string(),
         state_name(peeked.state).to_owned(),
@@ -231,7 +231,7 @@ fn row(peeked: &PeekedMessage, decoded: Option<&str>) -> [String; 7] {
 }
 
 fn to_json(peeked: &PeekedMessage, decoded: Option<&str>) -> Value {
-    let mut object = message(
+    let mut object = message_to_json(
         peeked.position,
         peeked.published_at_ms,
         &peeked.meta,

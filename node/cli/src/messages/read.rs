@@ -12,9 +12,9 @@ use super::decode::Decoder;
 use super::excerpt::Excerpt;
 use crate::Failure;
 use crate::options::Options;
-use crate::output::json::{message, printable};
+use crate::output::json::{message_to_json, printable};
 use crate::output::{Format, print_bytes_line, print_json, print_line, warn};
-use crate::partition::{OfQueue, Part, position_text, suffix, with_partition};
+use crate::partition::{OfQueue, Part, partition_suffix, position_text, with_partition};
 use crate::stop::Stop;
 use crate::units::{Last, parse_start};
 
@@ -102,10 +102,14 @@ async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
     let has_position = matches!(start, Start::Position(_)) || args.excerpt.ends_at_position();
     let parts = loop {
         if args.follow && !has_position && args.part.partition.is_none() {
-            // One reader follows all partitions, including those that are added later.
+            // A single reader follows all partitions, including partitions that are added later.
             break vec![Part::new(&client, None)];
         }
-        match args.part.each(&client, &args.queue, has_position).await {
+        match args
+            .part
+            .select_partitions(&client, &args.queue, has_position)
+            .await
+        {
             Err(failure) if args.follow && failure.is_transient() => {
                 warn(&format!("{}; retrying", failure.what))
             }
@@ -115,13 +119,18 @@ async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
     };
     let mut left = args.count.unwrap_or(u64::MAX);
     for part in &parts {
-        read(args, part, start, &mut left).await?;
+        print_partition(args, part, start, &mut left).await?;
     }
     Ok(())
 }
 
 /// Prints up to `left` messages of one partition, and decrements `left` for each.
-async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<(), Failure> {
+async fn print_partition(
+    args: &Args,
+    part: &Part,
+    start: Start,
+    left: &mut u64,
+) -> Result<(), Failure> {
     // The node does not filter by key or id. With either filter, read without a limit and count the
     // matches here.
     let picks = args.excerpt.key.is_some() || args.id.is_some();
@@ -163,7 +172,7 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
                     {
                         stored.body = text.into();
                     }
-                    show(args, partition, &stored)?;
+                    print_message(args, partition, &stored)?;
                     *left -= 1;
                 }
                 if args.excerpt.ends_with(&stored) {
@@ -173,7 +182,10 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
                 tokio::task::consume_budget().await;
             }
             Some(Err(error)) if args.follow && error.retryable() => {
-                warn(&format!("{error}{}; retrying", suffix(part.number)));
+                warn(&format!(
+                    "{error}{}; retrying",
+                    partition_suffix(part.number)
+                ));
             }
             Some(Err(error)) => return Err(part.to_failure(error)),
         }
@@ -184,14 +196,18 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
 pub(crate) fn note_missing(partition: Option<u32>, missing: &Range<u64>) {
     let first = missing.start;
     let last = missing.end - 1;
-    let place = suffix(partition);
+    let place = partition_suffix(partition);
     match last - first {
         0 => eprintln!("note: position {first}{place} is no longer stored"),
         _ => eprintln!("note: positions {first} to {last}{place} are no longer stored"),
     }
 }
 
-fn show(args: &Args, partition: Option<u32>, stored: &StoredMessage) -> Result<(), Failure> {
+fn print_message(
+    args: &Args,
+    partition: Option<u32>,
+    stored: &StoredMessage,
+) -> Result<(), Failure> {
     if args.body {
         return print_bytes_line(&stored.body);
     }
@@ -207,7 +223,7 @@ fn show(args: &Args, partition: Option<u32>, stored: &StoredMessage) -> Result<(
 }
 
 fn to_json(stored: &StoredMessage) -> Value {
-    let mut object = message(
+    let mut object = message_to_json(
         stored.position,
         stored.published_at_ms,
         &stored.meta,

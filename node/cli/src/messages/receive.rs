@@ -14,7 +14,7 @@ use tokio::io::{AsyncWriteExt as _, Stdout};
 use crate::Failure;
 use crate::failure::outage::Needs;
 use crate::options::Options;
-use crate::output::json::{message, printable};
+use crate::output::json::{message_to_json, printable};
 use crate::output::{Format, stdout_failure, warn};
 use crate::partition::{OfQueue, position_text, warn_if_partitions_unresponsive, with_partition};
 use crate::stop::Stop;
@@ -222,7 +222,7 @@ impl Run<'_> {
                 // full.
                 () = stop.requested() => return Ok(End::Done),
                 never = extend_leases(lease, &held, Some(&self.consumer)) => match never {},
-                written = write(&mut self.stdout, &out) => written,
+                written = write_and_flush(&mut self.stdout, &out) => written,
             };
             match written {
                 Ok(()) => self.settle(&mut batch).await,
@@ -243,7 +243,7 @@ impl Run<'_> {
         out.clear();
         let mut next = Some(first);
         while let Some(delivery) = next.take() {
-            self.format(&delivery, out);
+            self.format_delivery(&delivery, out);
             batch.push(delivery);
             self.received += 1;
             let more = self.args.count.is_none_or(|count| self.received < count);
@@ -321,7 +321,7 @@ impl Run<'_> {
         self.bad_acks += failures.len() as u64;
     }
 
-    fn format(&self, delivery: &Delivery<Bytes>, out: &mut Vec<u8>) {
+    fn format_delivery(&self, delivery: &Delivery<Bytes>, out: &mut Vec<u8>) {
         if self.args.body {
             out.extend_from_slice(&delivery.value);
         } else if self.args.options.output == Format::Json {
@@ -406,7 +406,7 @@ async fn extend_leases(
     }
 }
 
-async fn write(stdout: &mut Stdout, out: &[u8]) -> std::io::Result<()> {
+async fn write_and_flush(stdout: &mut Stdout, out: &[u8]) -> std::io::Result<()> {
     stdout.write_all(out).await?;
     stdout.flush().await
 }
@@ -419,7 +419,7 @@ fn to_json(delivery: &Delivery<Bytes>) -> Value {
         value,
         ..
     } = delivery;
-    let mut object = message(*position, *published_at_ms, meta, value);
+    let mut object = message_to_json(*position, *published_at_ms, meta, value);
     object.insert("attempt".into(), delivery.attempt.into());
     object.insert("token".into(), delivery.token.into());
     with_partition(delivery.partition(), Value::Object(object))

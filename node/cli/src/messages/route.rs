@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{count_partitions, suffix, with_partition};
+use crate::partition::{count_partitions, partition_suffix, with_partition};
 use crate::units::{duration, parse_header};
 
 #[derive(clap::Args)]
@@ -75,7 +75,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             let place = if position == 0 && partition.is_none() {
                 " in a partition".into()
             } else {
-                suffix(partition)
+                partition_suffix(partition)
             };
             match args.options.output {
                 Format::Json => {

@@ -104,7 +104,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::List(args) => {
             let schedules = args.watch.connect(&args.options).await?.schedules();
             let render = async |frame: &mut Frame| {
-                list(
+                print_schedules(
                     &schedules.list().await?,
                     &schedules.problems().await?,
                     frame,
@@ -161,7 +161,7 @@ async fn create(args: Create) -> Result<(), Failure> {
     }
 }
 
-fn list(
+fn print_schedules(
     schedules: &[Schedule],
     problems: &BTreeMap<String, String>,
     frame: &mut Frame,

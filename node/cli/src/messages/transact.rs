@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{self, OfNamespace, count_partitions, suffix, with_partition};
+use crate::partition::{self, OfNamespace, count_partitions, partition_suffix, with_partition};
 use crate::units::duration;
 
 #[derive(clap::Args)]
@@ -230,7 +230,7 @@ async fn report(client: &Client, committed: &Committed, output: Format) -> Resul
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let mut line = format!("committed{}", suffix(partition));
+    let mut line = format!("committed{}", partition_suffix(partition));
     let relayed = positions.extract_if(.., |position| *position == 0).count();
     if !positions.is_empty() {
         line.push_str(&format!("; stored at {}", list(&positions)));

@@ -36,7 +36,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
             for consumer in &consumers? {
                 match frame.format {
                     Format::Json => frame.json(&with_partition(part.number, to_json(consumer)))?,
-                    Format::Table => out.add_row_in(part, row(consumer)),
+                    Format::Table => out.add_row_in(part, table_row(consumer)),
                 }
             }
         }
@@ -49,7 +49,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
     of.show(render).await
 }
 
-fn row(consumer: &ConsumerStat) -> [Cell; 6] {
+fn table_row(consumer: &ConsumerStat) -> [Cell; 6] {
     [
         if consumer.name.is_empty() {
             "-"

@@ -46,7 +46,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
         // Each distinct line, with the partitions that it applies to.
         let mut lines: Vec<(String, Vec<u32>)> = Vec::new();
         for (part, answer) in parts.iter().zip(call_each(&parts, ask).await) {
-            for (line, object) in findings(answer, part, &of, parts.len() > 1)? {
+            for (line, object) in explain_partition(answer, part, &of, parts.len() > 1)? {
                 match (
                     frame.format,
                     object,
@@ -77,7 +77,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
 
 /// Explains why one partition is not delivering, as lines of text. A line that describes an
 /// obstacle is paired with that obstacle's JSON.
-fn findings(
+fn explain_partition(
     answer: Result<(Vec<Obstacle>, u64), Failure>,
     part: &Part,
     of: &Watched,

@@ -32,14 +32,14 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.watch.connect(&args.options).await?;
     let render = async |frame: &mut Frame| {
-        let parts = args.part.each(&client).await?;
+        let parts = args.part.select_partitions(&client).await?;
         let ask = async |client: &Client| client.queues().producers().await;
         let mut out = table(&["NAME", "EPOCH", "LAST", "ACKED", "USED", "TTL"]).partitioned(&parts);
         for (part, sessions) in parts.iter().zip(call_each(&parts, ask).await) {
             for session in &sessions? {
                 match frame.format {
                     Format::Json => frame.json(&with_partition(part.number, to_json(session)))?,
-                    Format::Table => out.add_row_in(part, row(session)),
+                    Format::Table => out.add_row_in(part, table_row(session)),
                 }
             }
         }
@@ -52,7 +52,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     args.watch.show(&args.options, render).await
 }
 
-fn row(session: &ProducerSession) -> [String; 6] {
+fn table_row(session: &ProducerSession) -> [String; 6] {
     [
         session.name.clone(),
         session.epoch.to_string(),

@@ -139,7 +139,9 @@ impl Watched {
 
     /// The partitions to query. Their number can grow during a watch.
     pub(crate) async fn partitions_to_query(&self, client: &Client) -> Result<Vec<Part>, Failure> {
-        self.part.each(client, &self.queue, false).await
+        self.part
+            .select_partitions(client, &self.queue, false)
+            .await
     }
 
     /// Prints the output of `render`, once or at each interval; see [`Watch::show`].

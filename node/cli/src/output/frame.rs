@@ -6,7 +6,7 @@ use std::io::Write as _;
 use serde_json::Value;
 
 use super::table::Table;
-use super::terminal::{columns, masked};
+use super::terminal::{masked, terminal_width};
 use super::{Format, json_line, stdout_failure};
 use crate::Failure;
 
@@ -63,7 +63,7 @@ impl Frame {
 
     /// Appends a table, fitted to the terminal's width.
     pub(crate) fn table(&mut self, table: &Table) -> Result<(), Failure> {
-        self.bytes(table.text(columns()).as_bytes())
+        self.bytes(table.render(terminal_width()).as_bytes())
     }
 
     /// The buffered output that has not been written yet.

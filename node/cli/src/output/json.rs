@@ -20,7 +20,7 @@ pub(crate) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8
 }
 
 /// The JSON fields of a message that all subcommands print. Each subcommand adds its own.
-pub(crate) fn message(
+pub(crate) fn message_to_json(
     position: u64,
     published_at_ms: u64,
     meta: &Meta,
@@ -34,7 +34,7 @@ pub(crate) fn message(
         .headers
         .iter()
         .map(|(name, value)| (name.as_str(), &value[..]));
-    object.insert("headers".into(), headers(pairs));
+    object.insert("headers".into(), headers_to_json(pairs));
     object.insert("published_at".into(), rfc3339(published_at_ms).into());
     if !meta.id.is_empty() {
         object.insert("id".into(), meta.id.clone().into());
@@ -63,7 +63,7 @@ fn put_key(object: &mut Map<String, Value>, key: &[u8]) {
 /// Converts headers to an object, with an array for a repeated name. Values that are not UTF-8 are
 /// encoded under `name_base64`. If a name already ends in `_base64`, its values are always encoded,
 /// or they would be mistaken for Base64.
-pub(crate) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> Value {
+pub(crate) fn headers_to_json<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> Value {
     let mut object = Map::new();
     for (name, value) in headers {
         let mut one = Map::new();
@@ -83,7 +83,7 @@ pub(crate) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) ->
 }
 
 /// The inverse of [`put_bytes`]: reads a string, and decodes it if `name` ends in `_base64`.
-pub(crate) fn bytes(name: &str, value: &Value) -> Result<Bytes, String> {
+pub(crate) fn read_bytes(name: &str, value: &Value) -> Result<Bytes, String> {
     let text = value
         .as_str()
         .ok_or_else(|| format!("{name:?} is not a string"))?;
@@ -96,7 +96,7 @@ pub(crate) fn bytes(name: &str, value: &Value) -> Result<Bytes, String> {
         .map_err(|error| format!("{name:?} is not valid Base64: {error}"))
 }
 
-/// The inverse of [`headers`].
+/// The inverse of [`headers_to_json`].
 pub(crate) fn read_headers(object: &Value) -> Result<Vec<(String, Bytes)>, String> {
     let object = object.as_object().ok_or("\"headers\" is not an object")?;
     let mut headers = Vec::new();
@@ -107,7 +107,7 @@ pub(crate) fn read_headers(object: &Value) -> Result<Vec<(String, Bytes)>, Strin
         let plain = name.strip_suffix(BASE64).unwrap_or(name);
         for value in values {
             let value =
-                bytes(name, value).map_err(|problem| format!("in \"headers\", {problem}"))?;
+                read_bytes(name, value).map_err(|problem| format!("in \"headers\", {problem}"))?;
             headers.push((plain.to_owned(), value));
         }
     }
@@ -155,7 +155,7 @@ mod tests {
             ("a", b"4"),
         ];
         assert_eq!(
-            headers(given.into_iter()).to_string(),
+            headers_to_json(given.into_iter()).to_string(),
             r#"{"a":["1","3","4"],"a_base64":"/w==","b":"2"}"#
         );
     }
@@ -170,7 +170,7 @@ mod tests {
             ("b_base64", &[0]),
             ("c", b""),
         ];
-        let written = headers(given.into_iter());
+        let written = headers_to_json(given.into_iter());
         let read = read_headers(&written).unwrap();
         let read: Vec<(&str, &[u8])> = read
             .iter()

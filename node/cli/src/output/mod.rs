@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::Failure;
 use table::Table;
-use terminal::{columns, is_control_char, is_stderr_coloured, masked};
+use terminal::{is_control_char, is_stderr_coloured, masked, terminal_width};
 
 /// The format of a command's output.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(super) fn json_line(value: &Value) -> String {
 
 /// Writes a table, or a list of names and values.
 pub(super) fn print_table(table: &Table) -> Result<(), Failure> {
-    print_bytes_line(table.text(columns()).as_bytes())
+    print_bytes_line(table.render(terminal_width()).as_bytes())
 }
 
 /// Writes one object on one line.

@@ -49,7 +49,7 @@ pub(crate) fn pass_fail_cell(text: &str, good: bool) -> Cell {
 }
 
 /// A multi-line cell. Line breaks within an item are masked, since they could forge a row.
-pub(crate) fn lines(lines: impl Iterator<Item = String>) -> Cell {
+pub(crate) fn multiline_cell(lines: impl Iterator<Item = String>) -> Cell {
     Cell {
         text: lines
             .map(|line| Cell::from(line).text)
@@ -104,7 +104,7 @@ impl Table {
     }
 
     /// Renders the table, dropping optional columns to fit the given line width.
-    pub(crate) fn text(&self, max_width: usize) -> String {
+    pub(crate) fn render(&self, max_width: usize) -> String {
         let max_width = if WIDE.load(Ordering::Relaxed) {
             usize::MAX
         } else {
@@ -112,7 +112,7 @@ impl Table {
         };
         let mut shown: Vec<usize> = (0..self.names.len()).collect();
         for optional in self.optional {
-            if shown.iter().map(|at| self.width(*at)).sum::<usize>() <= max_width {
+            if shown.iter().map(|at| self.column_width(*at)).sum::<usize>() <= max_width {
                 break;
             }
             shown.retain(|at| self.names[*at] != *optional);
@@ -148,7 +148,7 @@ impl Table {
     }
 
     /// A column's width, including one space of padding on each side.
-    fn width(&self, column: usize) -> usize {
+    fn column_width(&self, column: usize) -> usize {
         let cells = self
             .rows
             .iter()
@@ -170,13 +170,13 @@ mod tests {
         let mut some = table(&["NAME", "ID", "STATE"]).optional_columns(&["ID", "STATE"]);
         some.add_row(["orders", "12345678", "ready"]);
         assert_eq!(
-            some.text(25),
+            some.render(25),
             " NAME    ID        STATE\n orders  12345678  ready"
         );
-        assert_eq!(some.text(24), " NAME    STATE\n orders  ready");
-        assert_eq!(some.text(9), " NAME\n orders");
+        assert_eq!(some.render(24), " NAME    STATE\n orders  ready");
+        assert_eq!(some.render(9), " NAME\n orders");
         assert_eq!(
-            some.text(1),
+            some.render(1),
             " NAME\n orders",
             "what is no spare column stays"
         );
@@ -186,6 +186,6 @@ mod tests {
     fn control_characters_never_reach_the_terminal() {
         let mut some = table(&["KEY"]);
         some.add_row(["a\x1b[31mb\u{9b}2J\nc"]);
-        assert_eq!(some.text(80), " KEY\n a·[31mb·2J·c");
+        assert_eq!(some.render(80), " KEY\n a·[31mb·2J·c");
     }
 }

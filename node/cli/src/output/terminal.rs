@@ -48,7 +48,7 @@ pub(crate) fn quoted(name: &str) -> Cow<'_, str> {
 }
 
 /// The terminal's width; `usize::MAX` if it is unknown or standard output is not a terminal.
-pub(crate) fn columns() -> usize {
+pub(crate) fn terminal_width() -> usize {
     let stdout = std::io::stdout();
     if !stdout.is_terminal() {
         return usize::MAX;

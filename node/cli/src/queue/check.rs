@@ -1,5 +1,5 @@
-//! Shows warnings about a queue's forward rules, its routes, and messages still waiting to be
-//! forwarded.
+//! Shows a queue's warnings. They concern its forward rules, its routes, or messages that still
+//! wait to be forwarded.
 
 use quorate_client::{Client, Error};
 use tokio::time::timeout;
@@ -11,7 +11,7 @@ use crate::partition::{LOOKUP_MAX, Part, call_each, count_partitions, list_text}
 /// Prints a queue's warnings to standard error. They are only advice, so a failure to fetch them is
 /// ignored.
 pub(crate) async fn print_warnings(client: &Client, name: &str) {
-    warnings(client, name)
+    fetch_warnings(client, name)
         .await
         .unwrap_or_default()
         .iter()
@@ -20,7 +20,7 @@ pub(crate) async fn print_warnings(client: &Client, name: &str) {
 
 /// Fetches a queue's warnings. The counts in a warning are per partition, so each warning names the
 /// partitions that it applies to.
-pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>, Error> {
+pub(super) async fn fetch_warnings(client: &Client, name: &str) -> Result<Vec<String>, Error> {
     let partitions = count_partitions(client, name).await?;
     if partitions == 0 {
         return Ok(client.queues().check(name).await?.warnings);

@@ -135,8 +135,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         super::check::print_warnings(&client, &args.name).await;
     }
     answer.created |= is_declared;
-    // If the request gave no partition count, the cluster accepts an existing queue with any count,
-    // so look the count up.
+    // Look up the partition count if the queue already existed and the request specified none. The
+    // cluster accepts such a request whatever the queue's count is.
     let has = if answer.created || partitions > 0 {
         partitions
     } else {

@@ -285,7 +285,7 @@ impl Destroy {
     /// are not asked.
     async fn connect_after_confirmation(&self, action: &str) -> Result<Client, Failure> {
         let client = self.options.connect().await?;
-        let mut pending = match check::warnings(&client, &self.name).await {
+        let mut pending = match check::fetch_warnings(&client, &self.name).await {
             Err(error) if error.reason() == Some(&quorate_client::Reason::UnknownQueue) => {
                 return Err(error.into());
             }

@@ -1,4 +1,5 @@
-//! Explains queues whose partitions disagree, as they do after one shard was restored.
+//! Warns when a queue's partitions have different definitions of the queue. That can happen after
+//! one shard was restored.
 
 use quorate_client::{Client, Error, QueueDetails, Reason};
 use tokio::time::timeout;

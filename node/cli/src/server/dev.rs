@@ -192,7 +192,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     args.check_listen()?;
     args.check_data_dir()?;
     let log = Log {
-        levels: log::levels(LOG).map_err(invalid_log_levels)?,
+        levels: log::resolve_levels(LOG).map_err(invalid_log_levels)?,
         is_json: false,
     };
     log::init_stderr_logging(log);
@@ -204,7 +204,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let (dir, _ephemeral) = data_dir(&args, &parts);
     let is_new = !dir.join("n1").exists();
     let ports = choose_ports(&args, &mut parts).await?;
-    let mut configs = configs(&args, &ports, &dir);
+    let mut configs = build_node_configs(&args, &ports, &dir);
     configs
         .iter_mut()
         .for_each(|config| cap_connections_to_file_limit(config, args.nodes.into()));
@@ -428,7 +428,7 @@ fn ports_by_node(ports: &[u16]) -> impl Iterator<Item = &[u16; PORTS_USED]> {
 }
 
 /// Builds the nodes' configurations. `ports` has each node's client, peer and HTTP port.
-fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
+fn build_node_configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
     let addr = |ip, port| SocketAddr::new(ip, port).to_string();
     let nodes = || {
         ports_by_node(ports)

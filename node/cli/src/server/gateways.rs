@@ -13,10 +13,11 @@ use quorate_node::{GatewayPort, Local, Node, websocket};
 use quorate_raft::transport::{self, Arrival, Listener};
 use tokio::task::JoinSet;
 
-use super::settings::{Settings, number};
+use super::settings::{Settings, parse_number};
 
-/// A placeholder host name for this node. The gateways' clients connect only to this node, and the
-/// node forwards to the leader with its own TLS settings.
+/// A placeholder host name for this node. The gateways use it in their internal Quorate clients,
+/// which connect only to this node. The node forwards their requests to the leader, using its own
+/// TLS settings.
 const HOST: &str = "this-node.invalid";
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// How long a stopping node waits for the gateways' connections to close.
@@ -81,10 +82,11 @@ impl Settings {
     }
 
     fn connection_limit(&self, key: &'static str) -> Result<usize, Invalid> {
-        let limit: NonZero<usize> = number(key, self.text(key)).map_err(|invalid| Invalid {
-            problem: "must be a number of at least 1".into(),
-            ..invalid
-        })?;
+        let limit: NonZero<usize> =
+            parse_number(key, self.text(key)).map_err(|invalid| Invalid {
+                problem: "must be a number of at least 1".into(),
+                ..invalid
+            })?;
         Ok(limit.get())
     }
 
@@ -150,7 +152,8 @@ impl Gateways {
             );
             let gateway = Arc::clone(all.amqp.insert(gateway.into()));
             let serve = move |io, _| gateway.serve(Box::new(io));
-            all.accepting.spawn(accept(listener, "AMQP", serve));
+            all.accepting
+                .spawn(accept_connections(listener, "AMQP", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_mqtt_port() {
             let gateway =
@@ -161,14 +164,16 @@ impl Gateways {
                 let io = Box::new(websocket::detect(io, rules.clone()));
                 gateway.serve(io, arrival.established_at, arrival.backlog_wait);
             };
-            all.accepting.spawn(accept(listener, "MQTT", serve));
+            all.accepting
+                .spawn(accept_connections(listener, "MQTT", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_stomp_port() {
             let gateway = quorate_stomp::Gateway::new(config, random, client_builder_factory(node));
             let gateway = Arc::clone(all.stomp.insert(gateway.into()));
             let rules = rules(&["v12.stomp", "v11.stomp", "v10.stomp"], false);
             let serve = move |io, _| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
-            all.accepting.spawn(accept(listener, "STOMP", serve));
+            all.accepting
+                .spawn(accept_connections(listener, "STOMP", serve));
         }
         all
     }
@@ -191,7 +196,7 @@ fn client_builder_factory(node: Local) -> impl Fn() -> ClientBuilder {
     }
 }
 
-async fn accept(
+async fn accept_connections(
     mut listener: Box<dyn Listener>,
     protocol: &str,
     serve: impl Fn(transport::BoxedIo, Arrival),

@@ -11,14 +11,14 @@ const BYTES_MAX: usize = 1 << 20;
 pub(super) fn fetch(url: &str) -> BoxFuture<'static, Result<Bytes, String>> {
     let url = url.to_owned();
     Box::pin(async move {
-        get(&url)
+        download_key_set(&url)
             .await
             .map_err(describe_error)?
             .ok_or_else(|| "the response exceeds 1 MiB".into())
     })
 }
 
-async fn get(url: &str) -> reqwest::Result<Option<Bytes>> {
+async fn download_key_set(url: &str) -> reqwest::Result<Option<Bytes>> {
     crate::backup::install_crypto();
     let client = reqwest::Client::builder().https_only(true).build()?;
     let mut response = client

@@ -20,8 +20,8 @@ const MOVED_MODULES: [(&str, &str); 5] = [
     ("quorate_node::edge", "quorate_net"),
     ("quorate_node::edge::grpc", "quorate_grpc"),
 ];
-/// The submodules that may now contain a moved module. A level for the module's old path is applied
-/// under each of them.
+/// The submodules in which a child of one of the `MOVED_MODULES` may now be. A log level that is
+/// set for the child's old path is applied under each of these submodules.
 const SERVICE_GROUPS: [&str; 6] = [
     "",
     "::access",
@@ -51,7 +51,7 @@ impl Levels {
 }
 
 /// Parses the `log` setting. `RUST_LOG` overrides it, as in other programs.
-pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
+pub(super) fn resolve_levels(text: &str) -> Result<Targets, Invalid> {
     let wrong = |text: &str, why: &str| Invalid {
         key: "log",
         problem: format!("{text:?}: {why}"),
@@ -59,8 +59,8 @@ pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
     if let Some(text) = env_levels() {
         return parse(&text).map_err(|e| wrong(&text, &format!("invalid RUST_LOG: {e}")));
     }
-    // Reject an invalid level. The parser would take it for a module name, and silence all other
-    // modules.
+    // Reject an invalid level. The parser would treat it as a module name, and turn off logging for
+    // all other modules.
     let is_level = |part: &str| part.contains('=') || part.trim().parse::<LevelFilter>().is_ok();
     if let Some(part) = text.split(',').find(|part| !is_level(part)) {
         return Err(wrong(

@@ -8,14 +8,14 @@ use quorate_node::backups::Schedule;
 use quorate_node::config::Invalid;
 
 use super::log::{self, Log};
-use super::settings::{Error, Settings, number, parse_millis};
+use super::settings::{Error, Settings, parse_millis, parse_number};
 use crate::backup::place::Place;
 
 impl Settings {
     /// What is logged, and how.
     pub fn log(&self) -> Result<Log, Error> {
         Ok(Log {
-            levels: log::levels(self.text("log"))?,
+            levels: log::resolve_levels(self.text("log"))?,
             is_json: log::is_json(self.text("log-format"))?,
         })
     }
@@ -30,7 +30,7 @@ impl Settings {
             }
             .into());
         }
-        let keep = number("backup-keep", self.text("backup-keep"))?;
+        let keep = parse_number("backup-keep", self.text("backup-keep"))?;
         let rate = crate::units::parse_byte_rate(self.text("backup-rate"));
         let bytes_per_second = rate.map_err(|problem| Invalid {
             key: "backup-rate",

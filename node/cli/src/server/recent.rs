@@ -49,8 +49,8 @@ impl Process for Recent {
     }
 }
 
-/// Redacts the user info and query of URLs. No other setting holds a secret; they only name files
-/// with secrets.
+/// Redacts the user info and query of URLs. Only URLs can hold a secret: the other settings name a
+/// secret's file instead.
 fn without_credentials(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;

@@ -37,7 +37,7 @@ impl Secured {
             tls::make_authority(&certificates, "dev", DAYS)?;
         }
         let token = match token_file.exists() {
-            true => Token::from(secret::read(&token_file)?),
+            true => Token::from(secret::read_secret_file(&token_file)?),
             false => {
                 let token = Token::new(ADMIN, secret);
                 let file = OpenOptions::new()

@@ -208,16 +208,17 @@ impl Settings {
             config.map_bytes_max = parse_size("map-bytes-max", value)?;
         }
         if let Some(value) = text("client-connections-max") {
-            config.client_connections_max = number("client-connections-max", value)?;
+            config.client_connections_max = parse_number("client-connections-max", value)?;
         }
         if let Some(value) = text("user-connections-max") {
-            config.user_limits.connections_max = number("user-connections-max", value)?;
+            config.user_limits.connections_max = parse_number("user-connections-max", value)?;
         }
         if let Some(value) = text("user-requests-per-second") {
-            config.user_limits.requests_per_second = number("user-requests-per-second", value)?;
+            config.user_limits.requests_per_second =
+                parse_number("user-requests-per-second", value)?;
         }
         if let Some(value) = text("metrics-subscriptions-max") {
-            config.metrics_subscriptions_max = number("metrics-subscriptions-max", value)?;
+            config.metrics_subscriptions_max = parse_number("metrics-subscriptions-max", value)?;
         }
         if let Some(value) = text("disk-reserve") {
             config.disk_reserve_bytes = parse_size("disk-reserve", value)?;
@@ -243,7 +244,7 @@ impl Settings {
 
     /// The number of runtime worker threads. 0 means one per core.
     pub fn threads(&self) -> Result<usize, Error> {
-        match number("threads", self.text("threads"))? {
+        match parse_number("threads", self.text("threads"))? {
             threads @ 0..=1024 => Ok(threads),
             _ => Err(Invalid {
                 key: "threads",
@@ -372,7 +373,10 @@ impl Settings {
     }
 }
 
-pub(super) fn number<T: std::str::FromStr>(key: &'static str, value: &str) -> Result<T, Invalid> {
+pub(super) fn parse_number<T: std::str::FromStr>(
+    key: &'static str,
+    value: &str,
+) -> Result<T, Invalid> {
     value.parse().map_err(|_| Invalid {
         key,
         problem: format!("{value:?} is not a number"),

@@ -6,7 +6,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuratio
 const TABLE: &str = "| setting | variable | default | |\n|---|---|---|---|\n";
 
 /// Builds the table of settings from the help of `serve`.
-fn table() -> String {
+fn render_settings_table() -> String {
     let command = crate::help::command();
     let serve = command.find_subcommand("serve").expect("the subcommand");
     let row = |key: &&str| {
@@ -43,7 +43,7 @@ fn every_setting_is_documented() {
         .split("| setting |")
         .next()
         .expect("what stands before the table");
-    let expected = format!("{text}{}", table());
+    let expected = format!("{text}{}", render_settings_table());
     if std::env::var("QUORATE_GOLDEN").is_ok_and(|what| what == "write") {
         std::fs::write(PAGE, &expected).expect("the page is written");
     } else {

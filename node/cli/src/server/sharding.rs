@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_node::config::{Invalid, Sharding};
 
-use super::settings::{Settings, number, parse_millis};
+use super::settings::{Settings, parse_millis, parse_number};
 
 impl Settings {
     pub(super) fn sharding(&self) -> Result<Sharding, Invalid> {
@@ -18,16 +18,16 @@ impl Settings {
             // assumes.
             "auto" if !self.text("pod-uid").is_empty() => Some(0),
             "auto" => None,
-            text => Some(number("voters-max", text)?),
+            text => Some(parse_number("voters-max", text)?),
         };
         Ok(Sharding {
             zone: self.text("zone").into(),
             voters_max: voters_max.unwrap_or(0),
             keeps_voters: voters_max != Some(0),
-            replicas: number("replicas", self.text("replicas"))?,
+            replicas: parse_number("replicas", self.text("replicas"))?,
             replace_after: duration("replace-after")?,
             balance_after: duration("balance-after")?,
-            shards_per_node: number("shards-per-node", self.text("shards-per-node"))?,
+            shards_per_node: parse_number("shards-per-node", self.text("shards-per-node"))?,
             catalogue_max_age: Some(max_age).filter(|age| !age.is_zero()),
         })
     }

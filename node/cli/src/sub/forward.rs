@@ -67,7 +67,7 @@ pub(super) fn to_json(rules: &Forward) -> Value {
         .into()
 }
 
-pub(super) fn text(rules: &Forward) -> String {
+pub(super) fn format_rules(rules: &Forward) -> String {
     targets(rules)
         .map(|(event, to)| format!("{event}={to}"))
         .collect::<Vec<_>>()
@@ -96,7 +96,10 @@ mod tests {
             dropped: to("kept"),
         };
         assert_eq!(after, expected);
-        assert_eq!(text(&after), "exhausted=dead expired=late dropped=kept");
+        assert_eq!(
+            format_rules(&after),
+            "exhausted=dead expired=late dropped=kept"
+        );
         assert_eq!(
             to_json(&after),
             json!({"exhausted": "dead", "expired": "late", "dropped": "kept"})

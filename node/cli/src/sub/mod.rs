@@ -241,7 +241,7 @@ fn show(
         .into_iter()
         .for_each(|(name, value)| all[name] = value);
     if frame.format == Format::Json {
-        counts(stat)
+        outcome_counts(stat)
             .into_iter()
             .for_each(|(name, count)| all[name] = count.into());
         all["consumers"] = stat.consumers.into();
@@ -251,10 +251,10 @@ fn show(
     if let Value::Object(all) = &mut all {
         all.remove("stat"); // printed as its own table below
         if all.contains_key("forward") {
-            all["forward"] = forward::text(&sub.settings.forward).into();
+            all["forward"] = forward::format_rules(&sub.settings.forward).into();
         }
     }
-    counts(stat)
+    outcome_counts(stat)
         .into_iter()
         .for_each(|(name, count)| all[format!("{name} so far")] = count.into());
     if let Value::Object(settings) = all {
@@ -273,7 +273,7 @@ fn show(
 }
 
 /// The subscription's cumulative counts of message outcomes.
-fn counts(stat: &QueueStat) -> [(&'static str, u64); 7] {
+fn outcome_counts(stat: &QueueStat) -> [(&'static str, u64); 7] {
     [
         ("acknowledged", stat.acknowledged),
         ("failed", stat.failed),

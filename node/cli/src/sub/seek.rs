@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{OfQueue, suffix, with_partition};
+use crate::partition::{OfQueue, partition_suffix, with_partition};
 use crate::units::parse_start;
 
 #[derive(clap::Args)]
@@ -43,7 +43,7 @@ pub(super) async fn run(
     }: Args,
 ) -> Result<(), Failure> {
     for part in part
-        .each(
+        .select_partitions(
             &options.connect().await?,
             &queue,
             matches!(to, Start::Position(_)),
@@ -63,7 +63,7 @@ pub(super) async fn run(
             )),
             Format::Table => print_line(&format!(
                 "{name} of {queue} continues at position {position}{}",
-                suffix(part.number)
+                partition_suffix(part.number)
             )),
         }?;
     }

@@ -118,7 +118,7 @@ impl SubFlags {
     }
 
     /// Overrides `settings` with the options that were given. Zero removes a limit.
-    pub(crate) fn change(&self, settings: &mut SubscriptionSettings) {
+    pub(crate) fn apply_to(&self, settings: &mut SubscriptionSettings) {
         settings.lease = self.lease.or(settings.lease);
         settings.backoff = self.backoff.or(settings.backoff);
         settings.jitter_percent = self.jitter.or(settings.jitter_percent);
@@ -190,7 +190,7 @@ pub(crate) fn to_json(settings: &SubscriptionSettings) -> Value {
             .headers
             .iter()
             .map(|(name, value)| (name.as_str(), &value[..]));
-        object["filter_headers"] = crate::output::json::headers(headers);
+        object["filter_headers"] = crate::output::json::headers_to_json(headers);
     }
     if settings.forward != Forward::default() {
         object["forward"] = forward::to_json(&settings.forward);

@@ -55,7 +55,7 @@ pub(crate) async fn update_sub(
 ) -> Result<u64, Failure> {
     let sub = find(client, queue, name).await?;
     let mut settings = sub.settings;
-    flags.change(&mut settings);
+    flags.apply_to(&mut settings);
     let revision = client
         .subscriptions(queue)
         .update(&sub.name, &settings, sub.revision)

@@ -228,7 +228,7 @@ fn read_json_argument(given: &str) -> Result<Box<RawValue>, Failure> {
 }
 
 /// Prints what a command did to a run, or that it was a repeat.
-fn report(
+fn print_outcome(
     options: &Options,
     name: &str,
     id: &str,
@@ -267,7 +267,7 @@ async fn start(args: Start) -> Result<(), Failure> {
     } else {
         "started"
     };
-    report(
+    print_outcome(
         &args.options,
         &args.name,
         &started.run.id,
@@ -290,7 +290,7 @@ async fn signal(args: SendSignal) -> Result<(), Failure> {
     } else {
         "already has a signal with this id"
     };
-    report(&args.options, &named.name, &named.id, !is_new, text)
+    print_outcome(&args.options, &named.name, &named.id, !is_new, text)
 }
 
 async fn cancel(
@@ -311,7 +311,7 @@ async fn cancel(
         (true, true) => "is cancelled, without undo",
         (true, false) => "is being cancelled",
     };
-    report(&options, &named.name, &named.id, !is_new, text)
+    print_outcome(&options, &named.name, &named.id, !is_new, text)
 }
 
 async fn await_result(
@@ -351,7 +351,7 @@ async fn resume(args: Resume) -> Result<(), Failure> {
     };
     if let Some(id) = &args.id {
         resume(RunId::from(id).key(args.key.clone().unwrap_or_default())).await?;
-        return report(&args.options, &args.name, id, false, "is resumed");
+        return print_outcome(&args.options, &args.name, id, false, "is resumed");
     }
     let state = (!args.republish && !args.ignore_arguments).then_some(RunState::Parked);
     let mut failure = None;

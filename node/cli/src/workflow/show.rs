@@ -45,7 +45,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let workflow: Untyped = client.workflow_ref(name);
     let render = async |frame: &mut Frame| {
         let found = workflow.show(args.named.run_id()).await?;
-        let obstacles = obstacles(&client, &found).await;
+        let obstacles = find_obstacles(&client, &found).await;
         match frame.format {
             Format::Json => frame.json(&details_json(name, &found, &obstacles)),
             Format::Table => print(name, &found, &obstacles, frame),
@@ -56,7 +56,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
 /// Describes what blocks a workflow run: an earlier run with the same key, a missing worker or a
 /// stuck step. The run's own waits do not count.
-async fn obstacles(client: &Client, found: &RunDetails) -> Vec<String> {
+async fn find_obstacles(client: &Client, found: &RunDetails) -> Vec<String> {
     let mut all = Vec::new();
     if found.run.state.is_finished() {
         return all;
@@ -164,13 +164,13 @@ fn print(
             rfc3339(entry.at_ms),
             entry.kind.as_str().replace('_', " "),
             entry.name.clone().unwrap_or_default(),
-            summary(entry),
+            summarize_entry(entry),
         ]);
     }
     frame.table(&out)
 }
 
-fn summary(entry: &TimelineEntry) -> String {
+fn summarize_entry(entry: &TimelineEntry) -> String {
     let short = |text: &[u8]| printable(text, VALUE_CHARS);
     let parts = [
         entry

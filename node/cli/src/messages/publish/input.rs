@@ -172,7 +172,7 @@ impl Input {
 mod tests {
     use super::*;
 
-    async fn lines(bytes: &'static [u8], capacity: usize) -> Vec<Bytes> {
+    async fn read_lines(bytes: &'static [u8], capacity: usize) -> Vec<Bytes> {
         let reader = Box::new(BufReader::with_capacity(capacity, bytes));
         let mut input = Input {
             reader,
@@ -194,15 +194,15 @@ mod tests {
     async fn lines_are_read_as_bytes_without_terminators() {
         for capacity in [1, 2, 3, 64] {
             assert_eq!(
-                lines(b"a\n\n\xff\r\nlast", capacity).await,
+                read_lines(b"a\n\n\xff\r\nlast", capacity).await,
                 [&b"a"[..], b"", b"\xff", b"last"]
             );
             assert_eq!(
-                lines(b"\xef\xbb\xbfa\r\nb\rc\r\n", capacity).await,
+                read_lines(b"\xef\xbb\xbfa\r\nb\rc\r\n", capacity).await,
                 [&b"a"[..], b"b\rc"]
             );
-            assert_eq!(lines(b"a\n", capacity).await, [&b"a"[..]]);
-            assert!(lines(b"", capacity).await.is_empty());
+            assert_eq!(read_lines(b"a\n", capacity).await, [&b"a"[..]]);
+            assert!(read_lines(b"", capacity).await.is_empty());
         }
     }
 

@@ -98,7 +98,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let is_one = args.file.is_none() || args.format == Form::Whole;
-    check(&args, is_one)?;
+    check_options(&args, is_one)?;
     let mut input = Input::open(args.body.as_deref(), args.file.as_deref(), args.format).await?;
     if args.key_field.is_some() || args.id_field.is_some() {
         input.expect_json();
@@ -117,8 +117,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     .await?;
     let queue = part.client.raw_queue(&args.queue);
     // `end_with_refusal` stops the producer at the first rejected message. It also sends all
-    // messages through one partition, so positions in other partitions are not reported. Turn it
-    // off for a single message, so that the message's position can be printed.
+    // messages through one partition, which relays them to the others. A relayed message's position
+    // is not reported. So turn the option off for a single message, in order to print its position.
     let producer = queue
         .producer()
         .window(args.window)
@@ -147,7 +147,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Checks the option combinations that clap cannot.
-fn check(args: &Args, is_one: bool) -> Result<(), Failure> {
+fn check_options(args: &Args, is_one: bool) -> Result<(), Failure> {
     if args.id.is_some() && !is_one {
         return Err(Failure::usage(
             "--id applies to one message, but --file may contain several",
@@ -193,7 +193,7 @@ impl Run<'_> {
             };
             let Some(line) = line else { return Ok(()) };
             let number = line.number;
-            let mut message = self.message(line)?;
+            let mut message = self.build_message(line)?;
             if let Some(partition) = self.args.partition {
                 message = message.partition(partition);
             }
@@ -202,10 +202,10 @@ impl Run<'_> {
                 () = stop.requested() => return Err(Failure::new("interrupted", "")),
                 sent = producer.send(message) => match sent {
                     Ok(pending) => {
-                        // A stream of lines is sent through partition 0, and the queue may gain
-                        // partitions meanwhile. The partition that the client library chose may
-                        // then be wrong. Trust it only if it is 0, or if the input is a single
-                        // message.
+                        // Multi-line input is sent through partition 0, and the queue may gain
+                        // partitions meanwhile. A message may then be stored in another partition
+                        // than the client library predicted. Trust the prediction only if it is
+                        // partition 0, or if the input is a single message.
                         let chosen = pending.partition().filter(|it| *it == 0 || self.report.whole);
                         self.report
                             .record_target(producer.partitions(), self.args.partition.or(chosen));
@@ -256,7 +256,7 @@ impl Run<'_> {
         self.bar.set_position(self.report.published);
     }
 
-    fn message(&self, line: Line) -> Result<Message<Bytes>, Failure> {
+    fn build_message(&self, line: Line) -> Result<Message<Bytes>, Failure> {
         let args = self.args;
         let mut meta = Meta {
             id: args.id.clone().unwrap_or_default(),
@@ -273,7 +273,7 @@ impl Run<'_> {
             priority: args.priority,
         };
         if args.format == Form::Jsonl {
-            return object::message(&line.body, meta).map_err(|problem| {
+            return object::parse_message(&line.body, meta).map_err(|problem| {
                 let what = format!("line {}: {problem}", line.number);
                 Failure::new(
                     what,

@@ -8,7 +8,7 @@ use quorate_client::{Message, Meta};
 use quorate_terms::limits::BODY_BYTES_MAX;
 use serde_json::{Map, Value};
 
-use crate::output::json::{bytes, read_headers};
+use crate::output::json::{read_bytes, read_headers};
 use crate::units::{duration, parse_lifetime, parse_time};
 
 /// Fields of the JSON output that describe a stored message's position or state. They are ignored
@@ -34,7 +34,7 @@ const FIELDS: &str =
 
 /// Parses a message from a JSON line. `given` supplies defaults for omitted fields, and its headers
 /// are combined with the line's. The caller puts a prefix such as "line 7: " before the error.
-pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String> {
+pub(super) fn parse_message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String> {
     let object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
         let problem = error.to_string(); // ends in "at line 1", which would mislead
         format!(
@@ -66,8 +66,8 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
             "body" | "body_base64" if body.is_some() => {
                 return Err("the object has two bodies".into());
             }
-            "body" | "body_base64" => body = Some(bytes(name, value)?),
-            "key" | "key_base64" => meta.key = bytes(name, value)?,
+            "body" | "body_base64" => body = Some(read_bytes(name, value)?),
+            "key" | "key_base64" => meta.key = read_bytes(name, value)?,
             "id" => meta.id = text()?.into(),
             "subject" => meta.subject = text()?.into(),
             "headers" => meta.headers.extend(read_headers(value)?),
@@ -113,8 +113,8 @@ mod tests {
     use super::*;
     use std::time::UNIX_EPOCH;
 
-    fn read(line: &str) -> Result<Message<Bytes>, String> {
-        message(line.as_bytes(), Meta::default())
+    fn parse_line(line: &str) -> Result<Message<Bytes>, String> {
+        parse_message(line.as_bytes(), Meta::default())
     }
 
     #[test]
@@ -128,9 +128,10 @@ mod tests {
             ..Meta::default()
         };
         for body in ["ä".as_bytes(), &[0xff, 0xfe], b""] {
-            let mut printed = crate::output::json::message(7, 1_700_000_000_000, &meta, body);
+            let mut printed =
+                crate::output::json::message_to_json(7, 1_700_000_000_000, &meta, body);
             printed.insert("token".into(), 3.into());
-            let published = read(&Value::Object(printed).to_string()).unwrap();
+            let published = parse_line(&Value::Object(printed).to_string()).unwrap();
             assert_eq!(
                 published,
                 Message {
@@ -150,10 +151,11 @@ mod tests {
             ttl: Some(Duration::from_secs(9)),
             ..Meta::default()
         };
-        let plain = message(br#"{"body":"x","key":null,"delay":null}"#, given.clone()).unwrap();
+        let plain =
+            parse_message(br#"{"body":"x","key":null,"delay":null}"#, given.clone()).unwrap();
         assert_eq!(plain.meta, given);
         let line = br#"{"body":"x","key":"own","headers":{"b":"2"},"at":"1970-01-01T00:00:07Z","ttl":"5s"}"#;
-        let own = message(line, given).unwrap().meta;
+        let own = parse_message(line, given).unwrap().meta;
         assert_eq!(
             (&own.key[..], own.headers.len(), own.delay),
             (&b"own"[..], 2, None)
@@ -186,7 +188,7 @@ mod tests {
             (r#"{"body":"a","priority":128}"#, "0 to 127"),
             (r#"{"body":"a","headers":["a"]}"#, "not an object"),
         ] {
-            let problem = read(line).unwrap_err();
+            let problem = parse_line(line).unwrap_err();
             assert!(
                 problem.contains(told) && !problem.contains(" at line "),
                 "{line}: {problem}"

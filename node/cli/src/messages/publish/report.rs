@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::Failure;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{suffix, with_partition};
+use crate::partition::{partition_suffix, with_partition};
 
 /// The partitions that the published messages were sent to.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -150,7 +150,7 @@ impl Report {
             1 => format!(" at position {first}"),
             _ => format!(" at positions {first} to {last}"),
         };
-        let place = positions + &suffix(partition);
+        let place = positions + &partition_suffix(partition);
         match (self.published, self.duplicates) {
             (0, _) => Ok(()),
             (1, 0) => print_line(&format!("stored{place}")),
