@@ -59,7 +59,7 @@ pub(crate) fn is_fully_recorded(queue: &str) -> bool {
 }
 
 /// The key number of the message with this body number, in a queue that is ordered by key.
-pub(crate) fn key(body: u64) -> u64 {
+pub(crate) fn key_of_body(body: u64) -> u64 {
     body % KEYS
 }
 

@@ -30,8 +30,8 @@ const ADDED: &str = "added";
 /// The operator starts no shard split once there are this many data shards. Each extra shard slows
 /// the run down.
 const SHARDS_MAX: usize = 5;
-/// While the operator repartitions a queue, it may stall the queue's consumers. Stalls are recorded
-/// by fault number, so it uses this one, which no real fault has.
+/// A placeholder fault number that no real fault has. Consumer stalls are recorded by fault number,
+/// and the operator uses this one when it stalls consumers to repartition a queue.
 const RAISE_STALL: usize = usize::MAX - 1;
 
 type Job = Box<dyn FnOnce(JobContext) -> LocalBoxFuture<'static, ()>>;
@@ -485,10 +485,10 @@ impl JobContext {
         }
         self.book.open().record_ledger_repartition(count);
         let queues = self.home_namespace_client().queues();
-        // Set `remap_keys` only while the queue still has fewer partitions than `count`. Only
-        // queues with one particular partition count may use local KV keys. Setting it again
-        // afterwards would give that right to the ledger queue, and take it from the other workflow
-        // queues.
+        // Set `remap_keys` only while the queue has fewer partitions than `count`. In a namespace,
+        // only the queues with one partition count may use partition-local KV keys. Calling with
+        // `remap_keys` and a queue's current count moves that right to this count, so the other
+        // workflow queues would lose it.
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;
             let raised = queues.repartition(LEDGER, count, 0, remap_keys).await;

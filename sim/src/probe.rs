@@ -206,8 +206,8 @@ impl Probe for Points {
     }
 
     /// In about two runs out of three, overrides the limit on the rows that one log entry may
-    /// touch. The limit is fixed for the whole run. It decides which work is deferred to later
-    /// entries, and all nodes must decide that alike.
+    /// touch. The limit determines which work is deferred to later entries. All nodes must defer
+    /// the same work, so the limit stays the same for the whole run.
     fn entry_rows(&self) -> Option<u64> {
         let mut rng = Rng::new(self.seed, "machine/entry_rows");
         let drawn = (!rng.percent(33)).then(|| *rng.pick(&[30, 100, 300, 4000]));

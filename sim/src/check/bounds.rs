@@ -155,6 +155,6 @@ mod tests {
         check_entry_rows(7, ENTRY_ROWS_MAX, Duration::ZERO, &mut report);
         assert_eq!(report.violation_count(), 0);
         check_entry_rows(8, ENTRY_ROWS_MAX + 1, Duration::ZERO, &mut report);
-        assert_eq!(report.checks(), [WORK]);
+        assert_eq!(report.failed_check_names(), [WORK]);
     }
 }

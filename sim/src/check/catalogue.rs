@@ -133,10 +133,10 @@ impl Invariants {
             .entry((id, node.start_count()))
             .or_insert_with(|| NodeProcess {
                 replicas: BTreeSet::new(),
-                // The targets are the indexes that each Raft group has applied so far, minus a few
-                // entries that may have been committed since the node started. Set no targets in
-                // the very first check. The node may have started long before that check, so the
-                // commit index at its start is unknown.
+                // Before the node reports ready, each of its replicas must reach the index that its
+                // Raft group has applied so far. Subtract a few entries, which may have been
+                // committed since the node started. Require nothing in the very first check: the
+                // node may have started long before, so the commit index at its start is unknown.
                 catch_up_to: replicas
                     .iter()
                     .filter(|_| !is_first)

@@ -207,7 +207,7 @@ mod tests {
             );
         }
         assert!(has_too_few_ops(&story.events, MINUTE), "nothing was read");
-        (0..10).for_each(|_| story.empty(20));
+        (0..10).for_each(|_| story.record_empty_queue(20));
         assert!(!has_too_few_ops(&story.events, MINUTE));
     }
 
@@ -227,7 +227,7 @@ mod tests {
             "{counts:?}"
         );
         assert_eq!((counts["B2"], counts["B11"]), (0, 0));
-        story.empty(1);
+        story.record_empty_queue(1);
         assert_eq!((of(&story)["B2"], of(&story)["B11"]), (1, 1));
     }
 }

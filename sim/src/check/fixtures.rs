@@ -118,7 +118,7 @@ impl HistoryBuilder {
         )
     }
 
-    pub(super) fn receipt(&mut self, actor: u32, id: OpId, position: u64) {
+    pub(super) fn record_receipt(&mut self, actor: u32, id: OpId, position: u64) {
         self.answer(
             actor,
             id,
@@ -132,7 +132,7 @@ impl HistoryBuilder {
     /// Records a confirmed publish.
     pub(super) fn published(&mut self, actor: u32, body: u64, position: u64) {
         let id = self.send(actor, body);
-        self.receipt(actor, id, position);
+        self.record_receipt(actor, id, position);
     }
 
     pub(super) fn delivered(
@@ -236,7 +236,7 @@ impl HistoryBuilder {
     }
 
     /// Records a statistics response that shows the queue empty.
-    pub(super) fn empty(&mut self, last_position: u64) {
+    pub(super) fn record_empty_queue(&mut self, last_position: u64) {
         self.stat(QueueStat {
             last_position,
             ..Default::default()

@@ -116,8 +116,8 @@ impl QueueHistory<'_> {
         !self.deletes.is_empty()
     }
 
-    /// The history index at which the queue was known to be drained. That is the first statistics
-    /// response, after the last confirmed publish, that shows the queue empty.
+    /// The history index at which the queue was known to be drained: the index of the first
+    /// statistics response that shows an empty queue after the last confirmed publish.
     pub(super) fn drained_at_event(&self) -> Option<usize> {
         let last = self
             .sends
@@ -140,9 +140,8 @@ pub(super) struct HistoryIndex<'a> {
     pub(super) deliveries: Vec<Delivery<'a>>,
     /// The queue names that any client tried to delete.
     pub(super) deleted: BTreeSet<&'a str>,
-    /// The queue and position of each message that was parked when a data loss cut the history
-    /// short. Normally a peek at the end of the run reveals parked messages, but it could not show
-    /// these.
+    /// The queue and position of each message that was parked when a shard lost data. The checked
+    /// history ends at that loss, so it lacks the final peek that normally reveals parked messages.
     pub(super) parked_at_end: Vec<(String, u64)>,
 }
 

@@ -132,8 +132,8 @@ impl LogEffects {
         }
     }
 
-    /// Whether a command may concern this namespace. Always true for a command that names only a
-    /// session, because only the command that opened the session names the session's namespace.
+    /// Whether a command may concern this namespace. Always true for a command that names a session
+    /// but no namespace, because its namespace cannot be told from the command alone.
     fn concerns(&self, op: &Op) -> bool {
         let namespace = match op {
             Op::OpenProducer(command) => Some(command.namespace.as_str()),

@@ -17,8 +17,8 @@ impl Checker {
     pub(super) fn check_history(&mut self) {
         let history = Rc::clone(&self.history);
         let mut sites = history.by_site();
-        // If an operator has accepted a data loss, check only the events before the loss. What
-        // earlier responses guaranteed no longer holds after it.
+        // If an operator has accepted a data loss, check only the events before the loss. Writes
+        // that were confirmed before the loss may be missing after it.
         for (site, events) in &mut sites {
             let lost_at = self
                 .groups

@@ -8,7 +8,7 @@ use quorate_machine::command::Transact;
 use quorate_machine::reply::{Outcome, Reply};
 
 use super::report::Report;
-use super::scheduled::messages;
+use super::scheduled::decode_messages;
 use crate::workload::{COPIED, COPIES};
 
 const CHECK: &str = "copied-once";
@@ -27,7 +27,7 @@ impl Copied {
             return;
         }
         for publish in &command.publish {
-            let bodies = messages(publish).map(|message| message.body);
+            let bodies = decode_messages(publish).map(|message| message.body);
             match publish.queue.as_str() {
                 COPIED => self.originals.extend(bodies),
                 COPIES => self.copies.extend(bodies),

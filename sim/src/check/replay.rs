@@ -38,8 +38,8 @@ pub(super) struct Replay {
     pub(super) naive: Naive,
     /// The effects of the replayed entries, by namespace or partition.
     pub(super) facts: BTreeMap<String, LogEffects>,
-    /// By log index: the facts about that entry that the reference model cannot compute, and takes
-    /// from the real state machine. They are kept for a second replay.
+    /// Values that the reference model cannot compute and takes from the real state machine, by log
+    /// index. They are kept for a second replay.
     pub(super) hints: BTreeMap<u64, Hints>,
     /// Messages relayed between partitions since this list was last drained, each with its log
     /// index.
@@ -115,12 +115,12 @@ impl Replay {
         self.next = (index > begin).then_some(index).or(self.next);
         self.unchecked += index - begin;
         if self.unchecked * ROWS_PER_ENTRY >= self.store.len() as u64 && self.unchecked > 0 {
-            self.scan(index - 1, log, report);
+            self.check_full_state(index - 1, log, report);
         }
     }
 
     /// Checks the invariants of the current state, and compares every query with the model.
-    fn scan(&mut self, index: u64, log: &CommittedLog, report: &mut Report) {
+    fn check_full_state(&mut self, index: u64, log: &CommittedLog, report: &mut Report) {
         self.unchecked = 0;
         self.scans += 1;
         let at = log.get(index).map_or(Duration::ZERO, |entry| entry.at);
@@ -191,8 +191,8 @@ impl Replay {
         self.naive.splitting.is_release_postponed = applied.replies == [Err(Refusal::Postponed)];
         let hints = Hints::of(&applied);
         let answers = self.naive.follow_with(&batch, &hints);
-        // Tell the reference model about unfinished garbage collection. While any is left, the next
-        // tick is due at once.
+        // Tell the reference model about unfinished garbage collection. The model needs this to
+        // predict the next tick, which is due at once while any garbage is left.
         let same = compare::answers(&applied, &answers, &self.naive)
             .and_then(|()| compare::note_sweeps(&self.store, &mut self.naive))
             .and_then(|()| compare::deadline(&applied, &self.naive))
@@ -259,9 +259,9 @@ impl Replay {
     }
 }
 
-/// The most rows that applying a log entry may touch. This is the sum of the entry's work budget,
-/// the cost of its commands, and one last piece of work that may start just before the budget runs
-/// out.
+/// The most rows that applying a log entry may touch. This adds up the entry's work budget, the
+/// cost of its commands, and one extra piece of work. That piece may start just before the budget
+/// runs out.
 fn rows_max() -> u64 {
     quorate_simpoint::entry_rows(ENTRY_ROWS) + ENTRY_WEIGHT + ENTRY_ROWS
 }
@@ -296,7 +296,7 @@ mod tests {
 
     fn failed_checks(written: &mut LogBuilder, replay: &mut Replay) -> Vec<&'static str> {
         replay.advance(&written.log, &mut written.report);
-        written.report.checks()
+        written.report.failed_check_names()
     }
 
     #[test]

@@ -84,7 +84,7 @@ impl Report {
 
     /// The names of the checks that found something, for tests.
     #[cfg(test)]
-    pub(super) fn checks(&self) -> Vec<&'static str> {
+    pub(super) fn failed_check_names(&self) -> Vec<&'static str> {
         self.found.keys().copied().collect()
     }
 }

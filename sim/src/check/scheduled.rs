@@ -27,7 +27,7 @@ impl Scheduled {
         for time in command
             .publish
             .iter()
-            .flat_map(messages)
+            .flat_map(decode_messages)
             .filter_map(|message| schedule_and_due_time(&message))
         {
             self.0.entry(time).or_default().push(index);
@@ -48,7 +48,7 @@ impl Scheduled {
 }
 
 /// The messages that a transaction publishes to one queue.
-pub(super) fn messages(publish: &PublishTo) -> impl Iterator<Item = Message> {
+pub(super) fn decode_messages(publish: &PublishTo) -> impl Iterator<Item = Message> {
     let mut begin = 0;
     publish.lengths.iter().filter_map(move |length| {
         let end = (begin + *length as usize).min(publish.messages.len());

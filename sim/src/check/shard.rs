@@ -20,9 +20,9 @@ pub(super) struct GroupLog {
     pub(super) lost_at: Option<Duration>,
 }
 
-/// Tracks the entries that a shard applies after a recovery or a restore. Either of these makes the
-/// message positions jump, and the gap is too large for the reference model to store. The replicas
-/// are therefore compared only with each other.
+/// Tracks the entries that a shard applies after a recovery or a restore. Both leave a gap in the
+/// message positions that is too large for the reference model to store. From then on, the replicas
+/// are compared only with each other, not with the model.
 #[derive(Default)]
 pub(super) struct Forked(BTreeMap<u64, (u64, Option<[u8; 16]>)>);
 

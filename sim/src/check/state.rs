@@ -96,7 +96,7 @@ impl Watch {
         if at.as_millis() >= self.next_scan && !replicas.is_empty() {
             self.next_scan = at.as_millis() + SCAN_EVERY_MS;
             self.rotation = (self.rotation + 1) % replicas.len();
-            self.scan(
+            self.check_full_state(
                 replicas[self.rotation].node,
                 &replicas[self.rotation].shard,
                 at,
@@ -161,7 +161,7 @@ impl Watch {
         }
     }
 
-    fn scan(&mut self, node: usize, shard: &Shard, at: Duration, report: &mut Report) {
+    fn check_full_state(&mut self, node: usize, shard: &Shard, at: Duration, report: &mut Report) {
         self.scans += 1;
         let state = shard.state().read();
         let index = state.applied().last.map(|id| id.index);
@@ -259,7 +259,7 @@ mod tests {
         watch.set_generation(0, 1);
         watch.observe(0, valid_observation(), AT, &mut report);
         act(&mut watch, &mut report);
-        report.checks()
+        report.failed_check_names()
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(super) struct Synced<'a> {
 }
 
 /// The contents of the disk at `root` after `loss`.
-pub(super) fn image(
+pub(super) fn take_image(
     root: &Path,
     medium: Synced<'_>,
     loss: Loss,

@@ -19,8 +19,9 @@ impl Failure {
     /// Whether the failure is due just before the next disk operation. `ops` operations have
     /// completed, and `is_batch` says whether the next one writes a log batch.
     ///
-    /// Half of the torn-write failures wait for a log batch. Batches are almost the only
-    /// synchronous writes, so a failure at a random operation would rarely tear such a write.
+    /// Half of the failures that tear a write are postponed until the next log batch. Batches are
+    /// almost the only synchronous writes, so a failure at a random operation would rarely tear a
+    /// synchronous write.
     pub(super) fn is_due_at(self, ops: u64, is_batch: bool) -> bool {
         let waits = self.loss == Loss::Torn && self.op.is_multiple_of(2) && !is_batch;
         !self.after && ops >= self.op && !waits

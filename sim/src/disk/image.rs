@@ -79,7 +79,7 @@ impl Image {
             hash.write(&saved.visible.len.to_le_bytes());
             let bytes = &saved.visible.bytes;
             if path.extension().is_some_and(|e| e == "mdb") {
-                pages::values(bytes)
+                pages::value_ranges(bytes)
                     .into_iter()
                     .for_each(|value| hash.write(&bytes[value]));
             } else {

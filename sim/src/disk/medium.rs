@@ -153,7 +153,7 @@ impl Medium {
             files: &self.files,
             names: &self.names,
         };
-        self.image = crash::image(&self.root, synced, loss, &mut rng).ok();
+        self.image = crash::take_image(&self.root, synced, loss, &mut rng).ok();
     }
 
     /// What the power failure lost, or `None` if the power is on.
@@ -260,7 +260,7 @@ impl Medium {
         } else {
             stat.st_size as u64
         };
-        let len = self.space.write(offset, bytes.len() as u64, held) as usize;
+        let len = self.space.charge_write(offset, bytes.len() as u64, held) as usize;
         if len == 0 && !bytes.is_empty() {
             return Err(libc::ENOSPC);
         }
@@ -346,7 +346,7 @@ impl Medium {
             self.work.lies += 1;
             return changes;
         }
-        let elsewhere = pages::values(&file.bytes);
+        let elsewhere = pages::value_ranges(&file.bytes);
         if elsewhere.is_empty() {
             return vec![whole()];
         }
@@ -363,8 +363,9 @@ impl Medium {
     }
 
     /// Returns what actually reaches the disk when a log batch is lost or misdirected. Also
-    /// remembers the batch. If the power fails before another batch follows, the batch is written
-    /// after all, because no node could detect the loss of its last batch.
+    /// remembers the batch, and writes it after all if the power fails before another batch
+    /// follows. A node cannot detect the loss of its last batch, so the simulator must not inject
+    /// that fault.
     fn withhold_log_batch(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         self.work.lies += 1;
         self.withheld = Some((stat.st_ino, Change::Put(offset, bytes.to_vec())));

@@ -67,7 +67,7 @@ fn page_nodes(page: &[u8]) -> impl Iterator<Item = (Node, u64)> + '_ {
 }
 
 /// The byte ranges of the values in an LMDB file's newest transaction, table by table in key order.
-pub(crate) fn values(file: &[u8]) -> Vec<Range<usize>> {
+pub(crate) fn value_ranges(file: &[u8]) -> Vec<Range<usize>> {
     let txn = |page: usize| u64_at(file, page * PAGE + TXN).unwrap_or(0);
     let meta = if txn(0) > txn(1) { 0 } else { 1 };
     let mut found = Vec::new();

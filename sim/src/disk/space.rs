@@ -83,7 +83,7 @@ impl Space {
 
     /// Charges a write of `len` bytes at `offset` to a file that has `held` bytes allocated.
     /// Returns how many bytes fit.
-    pub(super) fn write(&self, offset: u64, len: u64, held: u64) -> u64 {
+    pub(super) fn charge_write(&self, offset: u64, len: u64, held: u64) -> u64 {
         let new = (offset + len).saturating_sub(held.max(offset));
         if self.take(new) {
             return len;
@@ -102,22 +102,28 @@ mod tests {
     #[test]
     fn full_simulated_disk_limits_file_growth_but_allows_overwrites() {
         let space = Space::default();
-        assert_eq!(space.write(0, 1 << 30, 0), 1 << 30);
+        assert_eq!(space.charge_write(0, 1 << 30, 0), 1 << 30);
         space.limit_free_bytes(10_000);
         assert_eq!(
-            space.write(0, 8192, 8192),
+            space.charge_write(0, 8192, 8192),
             8192,
             "an overwrite needs no space"
         );
         assert_eq!(
-            (space.write(4096, 8192, 8192), space.left_bytes()),
+            (space.charge_write(4096, 8192, 8192), space.left_bytes()),
             (8192, 10_000 - 4096)
         );
-        assert_eq!(space.write(8192, 16_384, 12_288), 8192, "a short write");
-        assert_eq!(space.write(16_384, 4096, 16_384), 0);
+        assert_eq!(
+            space.charge_write(8192, 16_384, 12_288),
+            8192,
+            "a short write"
+        );
+        assert_eq!(space.charge_write(16_384, 4096, 16_384), 0);
         space.remove_limit();
-        assert_eq!(space.write(16_384, 4096, 16_384), 4096);
+        assert_eq!(space.charge_write(16_384, 4096, 16_384), 4096);
         space.set_full(true);
-        assert!(space.write(0, 4096, 4096) == 4096 && space.write(4096, 1, 4096) == 0);
+        assert!(
+            space.charge_write(0, 4096, 4096) == 4096 && space.charge_write(4096, 1, 4096) == 0
+        );
     }
 }

@@ -1,6 +1,6 @@
-//! Tests that compacting each node's database file loses no messages, even if the power fails. The
-//! database refers to message bodies that are still stored in the Raft log, and these must stay
-//! readable.
+//! Tests that compacting each node's database file loses no messages, even if the power fails. Some
+//! message bodies are stored in the Raft log, and the database only refers to them. Those bodies
+//! must stay readable.
 
 use super::harness::{NODES, Outcome, Stage};
 use crate::disk::Loss;

@@ -147,7 +147,7 @@ impl Stage {
             invariants,
             loads,
         };
-        stage.operator_call("create the queues", orders::open)?;
+        stage.operator_call("create the queues", orders::create_queues)?;
         let books = Rc::clone(&stage.books);
         let loads = Rc::clone(&stage.loads);
         let host = Rc::clone(&stage.world.clients[LOAD]);

@@ -173,7 +173,7 @@ impl History {
         join4(
             repeat(async || worker("photos").run(child).await),
             repeat(async || worker("jobs").run(job).await),
-            repeat(async || self.observe(&client).await),
+            repeat(async || self.poll_statuses(&client).await),
             repeat(async || self.cancel(&client).await),
         )
         .await;
@@ -199,7 +199,7 @@ impl History {
         Ok(())
     }
 
-    async fn observe(&self, client: &Client) -> Result<(), Error> {
+    async fn poll_statuses(&self, client: &Client) -> Result<(), Error> {
         for n in 0..JOBS {
             let attempt = self.attempts.borrow().get(&n).copied();
             let was_cancelled = self.cancels_confirmed.borrow().contains(&n);

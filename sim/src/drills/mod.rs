@@ -90,9 +90,9 @@ pub(crate) enum Drill {
     Conservation,
     /// Rate limits, statuses and a fan-in, while leaders and workers die.
     Jobs,
-    /// Signals overtake a workflow start that a quota blocks, while leaders crash.
+    /// A quota blocks one workflow run's start; signals to another must arrive as leaders crash.
     Overtaking,
-    /// Revocations, moves, upgrades and outages that depend on a shard's copy of the catalogue.
+    /// Data shards keep working while their cluster metadata is stale or their replicas move.
     Catalogue,
     /// Data nodes replace lost members of shard 0, and the number of voters changes.
     Members,
@@ -131,8 +131,8 @@ pub(crate) fn run(
 ) -> Outcome<String> {
     interpose::arm(seed).map_err(|e| e.to_string())?;
     let hooks = match drill {
-        Drill::Kafka => Some(kafka::hooks()),
-        Drill::Overtaking => Some(overtaking::hooks()),
+        Drill::Kafka => Some(kafka::hook_profile()),
+        Drill::Overtaking => Some(overtaking::hook_profile()),
         _ => None,
     };
     let points = Points::new(seed, hooks.is_some(), bug, || 0, |_, _| {});

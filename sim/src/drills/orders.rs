@@ -41,7 +41,7 @@ pub(super) fn body(number: u64) -> Bytes {
 }
 
 /// Creates the queues if they do not exist.
-pub(super) async fn open(client: Client) -> Result<(), Error> {
+pub(super) async fn create_queues(client: Client) -> Result<(), Error> {
     let lease = Some(Duration::from_secs(1));
     let backoff = Some((PAUSE, PAUSE));
     let in_turn = SubscriptionSettings {
@@ -60,7 +60,7 @@ pub(super) async fn open(client: Client) -> Result<(), Error> {
 }
 
 /// Reads the bodies of all messages in a queue.
-pub(super) async fn bodies(client: &Client, queue: &str) -> Result<Vec<Bytes>, Error> {
+pub(super) async fn read_bodies(client: &Client, queue: &str) -> Result<Vec<Bytes>, Error> {
     let mut reader = client.queues().read(queue, Start::Earliest, 0, false);
     let mut all = Vec::new();
     while let Some(message) = reader.next().await {
@@ -94,7 +94,7 @@ impl OrderLedger {
         let (settled, _) = self
             .read_checked_count(&client, "settled", &self.settled)
             .await?;
-        let archive = bodies(&client, "archive").await?;
+        let archive = read_bodies(&client, "archive").await?;
         let (published, _) = self
             .read_checked_count(&client, "published", &self.published)
             .await?;

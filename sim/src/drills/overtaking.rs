@@ -1,6 +1,7 @@
-//! Tests that relayed workflow signals overtake a relayed workflow start that the byte quota
-//! blocks. The signals must arrive once and in order, although responses are lost and leaders
-//! crash.
+//! Tests that a blocked workflow start does not hold up the signals sent after it. The namespace's
+//! byte quota blocks the start of one run, and the signals go to another run. Both are relayed from
+//! another partition. The signals must arrive once and in order, although responses are lost and
+//! leaders crash.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ const SIGNALS: u32 = 40;
 /// send the signal twice.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn hooks() -> Profile {
+pub(super) fn hook_profile() -> Profile {
     Profile {
         plain: true,
         hooks: vec![("node/overtake/lose_answer".into(), 30)],

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_client::{Compression, OnFull, QueueSettings};
 use quorate_simpoint::Bug;
 
-use super::divergence::until;
+use super::divergence::step_until;
 use super::leader;
 use crate::interpose;
 use crate::plan::{Kind, Plan};
@@ -21,8 +21,8 @@ const MIB: u64 = 1 << 20;
 const BYTES: usize = 64 << 10;
 /// The log's size limit.
 const LOG_BYTES_MAX: u64 = MIB;
-/// `STALL` is how long a log write may block before the log counts as stalled. If the log's write
-/// queue is also full, another node must become leader sooner, within `BLOCKED_MAX`. That is a
+/// `STALL` is how long a log write may block before the log counts as stalled. `BLOCKED_MAX` is the
+/// deadline for another node to take over if the leader's write queue is also full. It allows a
 /// tenth of `STALL`, plus the time for a leadership transfer.
 const STALL: Duration = Duration::from_secs(5);
 const BLOCKED_MAX: Duration = Duration::from_millis(1500);
@@ -178,11 +178,11 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     world.clients[0].assign(move || publish(Rc::clone(&client), ill.retained_messages()));
     (0..3).for_each(|node| world.start(node));
     world.start_client(0);
-    until(&mut world, "a leader", |world| leader(world).is_some())?;
+    step_until(&mut world, "a leader", |world| leader(world).is_some())?;
     // Wait before injecting the fault, because a newly elected leader is not asked to step down
     // right away.
     let began = world.elapsed() + STALL + Duration::from_secs(2);
-    until(&mut world, "the warm-up", |world| {
+    step_until(&mut world, "the warm-up", |world| {
         world.elapsed() >= began && leader(world).is_some()
     })?;
     let led = leader(&world).ok_or("no leader")?;
@@ -203,7 +203,7 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     let ill_from = world.elapsed();
     let most = Cell::new(0);
     let led_for = Cell::new(None);
-    until(&mut world, "a fixed delay", |world| {
+    step_until(&mut world, "a fixed delay", |world| {
         if led_for.get().is_none() && leader(world).is_some_and(|now| now != led) {
             led_for.set(Some(world.elapsed() - ill_from));
         }

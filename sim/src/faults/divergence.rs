@@ -41,7 +41,7 @@ pub(super) async fn publish(host: Rc<ClientHost>) {
     }
 }
 
-pub(super) fn until(
+pub(super) fn step_until(
     world: &mut World,
     what: &str,
     is_done: impl Fn(&World) -> bool,
@@ -89,16 +89,16 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     world.clients[0].assign(move || publish(Rc::clone(&client)));
     (0..3).for_each(|node| world.start(node));
     world.start_client(0);
-    until(&mut world, "a leader", |world| leader(world).is_some())?;
+    step_until(&mut world, "a leader", |world| leader(world).is_some())?;
     let began = world.elapsed() + Duration::from_secs(2);
-    until(&mut world, "the warm-up", |world| {
+    step_until(&mut world, "the warm-up", |world| {
         world.elapsed() >= began && leader(world).is_some()
     })?;
     let first = leader(&world).ok_or("no leader")?;
     let odd = if leads { first } else { (first + 1) % 3 };
     astray.set(Some(odd));
     let since = world.elapsed();
-    until(&mut world, "the diverged node stops", |world| {
+    step_until(&mut world, "the diverged node stops", |world| {
         (0..3).any(|node| !world.nodes[node].is_up())
     })?;
     let took = world.elapsed() - since;
@@ -109,7 +109,7 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
         ));
     }
     let end = world.elapsed() + Duration::from_secs(5);
-    until(&mut world, "the other nodes have a leader", |world| {
+    step_until(&mut world, "the other nodes have a leader", |world| {
         world.elapsed() >= end && leader(world).is_some()
     })?;
     match (0..3)

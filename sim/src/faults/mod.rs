@@ -112,7 +112,7 @@ pub(crate) trait Injector {
     fn end(&mut self, site: &mut FaultContext<'_>);
 }
 
-fn injector(fault: &Fault) -> Box<dyn Injector> {
+fn create_injector(fault: &Fault) -> Box<dyn Injector> {
     match fault.clone() {
         Fault::Loss { per_million } => Box::new(network::Loss::new(per_million)),
         Fault::Slow { whom, latency } => Box::new(network::Slow::new(whom, latency)),
@@ -272,7 +272,7 @@ impl Faults {
             }
             *counts.entry(name).or_default() += 1;
             let mut rng = Rng::new(plan.seed, &format!("fault {}", scheduled.number));
-            let mut injector = injector(&scheduled.fault);
+            let mut injector = create_injector(&scheduled.fault);
             let description = injector.begin(&mut FaultContext {
                 world,
                 ledger,

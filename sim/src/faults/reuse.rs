@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_simpoint::Bug;
 
 use super::disk_faults::publish;
-use super::divergence::until;
+use super::divergence::step_until;
 use crate::disk::{Loss, Turn};
 use crate::interpose;
 use crate::plan::Plan;
@@ -68,25 +68,25 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     world.clients[0].assign(move || publish(Rc::clone(&client), Some(4)));
     world.start(0);
     world.start_client(0);
-    until(&mut world, "segments are reused", |world| {
+    step_until(&mut world, "segments are reused", |world| {
         last_durable_index(world) >= ENTRIES_BEFORE
     })?;
 
     let disk = world.nodes[0].medium();
     disk.borrow_mut().trouble.lose_at_turn = vec![Turn::FirstBatch, besides];
-    until(&mut world, "the writes are lost", |_| {
+    step_until(&mut world, "the writes are lost", |_| {
         disk.borrow().trouble.lose_at_turn.is_empty()
     })?;
     // Write more batches, because a node cannot detect the loss of its last one.
     let acknowledged = last_durable_index(&world) + 2;
-    until(&mut world, "later batches", |world| {
+    step_until(&mut world, "later batches", |world| {
         last_durable_index(world) >= acknowledged
     })?;
     world.kill_client(0);
     world.crash(0, Loss::Unsynced);
 
     world.start(0);
-    until(&mut world, "the node finishes starting", |world| {
+    step_until(&mut world, "the node finishes starting", |world| {
         world.nodes[0].phase() != Phase::Starting
     })?;
     match world.nodes[0].phase() {

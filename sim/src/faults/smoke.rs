@@ -91,7 +91,7 @@ fn run_phases(
     history: &Rc<History>,
 ) -> Result<(), String> {
     (0..plan.nodes).for_each(|node| world.start(node));
-    until(world, FORMS_WITHIN, |world| {
+    step_until(world, FORMS_WITHIN, |world| {
         let formed = world.nodes.iter().all(|node| node.is_running()) && leader(world).is_some();
         world.step()?;
         Ok(formed)
@@ -101,7 +101,7 @@ fn run_phases(
     let told = Rc::clone(history);
     world.clients[0].assign(move || generate_load(Rc::clone(&client), Rc::clone(&told)));
     world.start_client(0);
-    until(world, plan.duration, |world| {
+    step_until(world, plan.duration, |world| {
         faults.step(world, history);
         world.step()?;
         Ok(false)
@@ -118,13 +118,13 @@ fn run_phases(
                 .enumerate()
                 .all(|(id, node)| node.is_running() || faults.may_stay_down(id))
     };
-    until(world, LEADS_WITHIN, |world| {
+    step_until(world, LEADS_WITHIN, |world| {
         faults.step(world, history);
         world.step()?;
         Ok(healed(world, faults))
     })?
     .ok_or("the cluster did not recover")?;
-    until(world, SETTLES_WITHIN, |world| {
+    step_until(world, SETTLES_WITHIN, |world| {
         faults.step(world, history);
         world.step()?;
         Ok(faults.violations(world).is_empty())
@@ -136,7 +136,7 @@ fn run_phases(
 }
 
 /// Calls `step` until it returns `true`. Returns the time at which it did, or `None` on timeout.
-fn until(
+fn step_until(
     world: &mut World,
     limit: Duration,
     mut step: impl FnMut(&mut World) -> Result<bool, String>,

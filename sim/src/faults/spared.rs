@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_raft::Replica;
 use quorate_simpoint::Bug;
 
-use super::divergence::{self, until};
+use super::divergence::{self, step_until};
 use super::{disk_faults, leader};
 use crate::disk::Loss;
 use crate::interpose;
@@ -33,9 +33,9 @@ pub enum Spared {
 }
 
 impl Spared {
-    /// The nodes' disk reserve. It is larger in `Needed`, where the other follower must be nearly
-    /// full. Free pages in the state database count as free space, so the reserve must be well
-    /// above their total size.
+    /// The nodes' disk reserve. It is larger in the scenario `Needed`, where the second follower
+    /// must count as nearly full. A node counts its state database's free pages as free space, so
+    /// the reserve must be well above their total size.
     fn reserve_bytes(self) -> u64 {
         if self == Spared::Needed {
             2 * DISK_RESERVE_BYTES
@@ -90,7 +90,7 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
         }
     }
     (0..3).for_each(|node| world.start(node));
-    until(&mut world, "a leader", |world| leader(world).is_some())?;
+    step_until(&mut world, "a leader", |world| leader(world).is_some())?;
     run_for(&mut world, Duration::from_secs(2))?;
     world.start_client(0);
     let led = leader(&world).ok_or("no leader")?;
@@ -108,7 +108,7 @@ fn run_lagging_follower_scenario(
     let follower = (led + 1) % 3;
     let other = (led + 2) % 3;
     world.crash(follower, Loss::Nothing);
-    until(world, "a backlog", |world| {
+    step_until(world, "a backlog", |world| {
         replica(world, led).is_some_and(|led| led.log().bytes() > 64 * MIB)
     })?;
     world.kill_client(0);
@@ -149,7 +149,7 @@ fn run_new_leader_scenario(
             .map(|id| id.index)
     };
     world.nodes[follower].space.limit_free_bytes(6 * MIB);
-    until(world, "a snapshot from the first leader", |world| {
+    step_until(world, "a snapshot from the first leader", |world| {
         purged(world).is_some()
     })?;
     // Stall the follower's disk, so that it cannot answer yet when the new leader probes its log.
@@ -157,13 +157,13 @@ fn run_new_leader_scenario(
     world.nodes[follower].stall_disk(true);
     // The leader steps down because it is low on disk space.
     world.nodes[led].space.limit_free_bytes(10 * MIB);
-    until(world, "another leader", |world| {
+    step_until(world, "another leader", |world| {
         leader(world).is_some_and(|now| now != led)
     })?;
     let mark = replica(world, led).map(|led| led.last_index());
     run_for(world, Duration::from_secs(1))?;
     world.nodes[follower].stall_disk(false);
-    until(world, "a snapshot from the new leader", |world| {
+    step_until(world, "a snapshot from the new leader", |world| {
         purged(world) >= mark
     })?;
     Ok("the follower has a snapshot from the new leader".into())
@@ -175,5 +175,5 @@ fn replica(world: &World, node: usize) -> Option<Replica> {
 
 fn run_for(world: &mut World, time: Duration) -> Result<(), String> {
     let end = world.elapsed() + time;
-    until(world, "a fixed delay", |world| world.elapsed() >= end)
+    step_until(world, "a fixed delay", |world| world.elapsed() >= end)
 }

@@ -47,7 +47,11 @@ async fn run_client_commands(host: Rc<ClientHost>, state: Rc<RefCell<ClientState
     }
 }
 
-fn until(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> Result<(), String> {
+fn step_until(
+    world: &mut World,
+    what: &str,
+    is_done: impl Fn(&World) -> bool,
+) -> Result<(), String> {
     let end = world.elapsed() + Duration::from_secs(20);
     while !is_done(world) {
         world.step()?;
@@ -79,7 +83,7 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
     let mut gone = 0;
     for ops in 0..TRIES {
         world.start(0);
-        until(&mut world, "a leader", |world| leader(world).is_some())?;
+        step_until(&mut world, "a leader", |world| leader(world).is_some())?;
         let name = format!("queue-{ops}");
         state.borrow_mut().create = Some(name.clone());
         let medium = world.nodes[0].medium();
@@ -89,12 +93,12 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
             after: true,
             loss: Loss::Unsynced,
         });
-        until(&mut world, "the power fails", |world| {
+        step_until(&mut world, "the power fails", |world| {
             !world.nodes[0].is_up()
         })?;
         let answered = state.borrow().answered.contains(&name);
         world.start(0);
-        until(&mut world, "a leader again", |world| {
+        step_until(&mut world, "a leader again", |world| {
             leader(world).is_some()
         })?;
         state.borrow_mut().create = None;
@@ -102,7 +106,7 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
         while state.borrow().listed.is_none() {
             state.borrow_mut().list = true;
             let end = world.elapsed() + Duration::from_millis(100);
-            until(&mut world, "a fixed delay", |world| world.elapsed() >= end)?;
+            step_until(&mut world, "a fixed delay", |world| world.elapsed() >= end)?;
         }
         let is_there = state
             .borrow()

@@ -408,7 +408,7 @@ impl Fault {
 
     /// The node that this fault damages.
     #[cfg(test)]
-    pub(crate) fn damaged(&self) -> Option<usize> {
+    pub(crate) fn damaged_node(&self) -> Option<usize> {
         match self {
             Fault::AtRest { node, .. }
             | Fault::Rot { node, .. }

@@ -1,6 +1,6 @@
-//! Generates a simulation's plan, meaning its cluster settings and fault schedule, from the seed.
-//! Each part uses its own random number generator, so adding a random choice to one part does not
-//! change the others.
+//! Generates a simulation's plan from the seed. A plan holds the cluster settings and the fault
+//! schedule. Each part of it has its own random number generator, so adding a random choice to one
+//! part does not change the others.
 
 mod action;
 mod draw;
@@ -468,8 +468,8 @@ fn draw_raft_settings(rng: &mut Rng) -> quorate_raft::Settings {
     let election_ms_max = rng.between(election_ms_min + 100, 1500);
     let log_bytes_max = match rng.below(3) {
         0 => 64 << 20,
-        // A run writes a few MiB of log, because each entry takes at least one block. A smaller
-        // limit forces purges, so that returning followers need snapshots.
+        // A run writes a few MiB of log, because each entry takes at least one block. A log size
+        // limit below that forces purges, so that returning followers need snapshots.
         _ => rng.magnitude(16 << 10, 2 << 20),
     };
     quorate_raft::Settings {

@@ -1,6 +1,6 @@
-//! Parses profiles: option strings such as `faults=crash` that fix some of a simulation's faults,
-//! clients and limits, and leave the rest to the seed. Unlike a seed, a profile describes the same
-//! scenario after the code changes.
+//! Parses profiles. A profile is an option string such as `faults=crash`. It sets some of a
+//! simulation's faults, clients and limits, and leaves the rest to the seed. Unlike a seed, a
+//! profile describes the same scenario after the code changes.
 
 use std::str::FromStr;
 

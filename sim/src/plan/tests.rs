@@ -26,7 +26,7 @@ fn fault_plan_damages_the_disks_of_at_most_a_minority_of_nodes() {
         let damaged: BTreeSet<usize> = plan
             .faults
             .iter()
-            .filter_map(|s| s.fault.damaged())
+            .filter_map(|s| s.fault.damaged_node())
             .collect();
         assert!(
             damaged.len() <= (plan.nodes - 1) / 2,
@@ -37,9 +37,8 @@ fn fault_plan_damages_the_disks_of_at_most_a_minority_of_nodes() {
             damaged.iter().all(|node| plan.damageable.contains(node)),
             "seed {seed}"
         );
-        assert!(plan.faults.iter().all(
-            |s| s.fault.damaged().is_some() == s.fault.kind().is_ok_and(Kind::can_destroy_data)
-        ));
+        assert!(plan.faults.iter().all(|s| s.fault.damaged_node().is_some()
+            == s.fault.kind().is_ok_and(Kind::can_destroy_data)));
         damaged_somewhere += usize::from(!damaged.is_empty());
     }
     assert!(damaged_somewhere > 1000, "{damaged_somewhere}");

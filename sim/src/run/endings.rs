@@ -1,6 +1,7 @@
 //! End-of-run scenarios. After the other faults are healed, one shard or partition fails while the
-//! clients keep working. No other fault is active, so the checks can demand progress. They also
-//! know exactly which data is lost when the operator repairs the shard.
+//! clients keep working. No other fault is active, so the checks can require the healthy partitions
+//! to make progress. The checks also know exactly which data is lost when the operator repairs the
+//! shard.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -23,8 +24,8 @@ const FAILOVER: Duration = Duration::from_secs(3);
 const LOST: Duration = Duration::from_secs(1);
 /// Clients work for this long on the repaired shard.
 const AFTER_REPAIR: Duration = Duration::from_secs(2);
-/// A scenario may stall one partition's consumers. Stalls are recorded by fault number, so it uses
-/// this one, which no real fault has.
+/// A placeholder fault number that no real fault has. Consumer stalls are recorded by fault number,
+/// and a scenario uses this one when it stalls a partition's consumers.
 const STALL: usize = usize::MAX;
 
 /// The shard of each partition of the first namespace.
@@ -96,7 +97,7 @@ impl Run {
         self.start_nodes(&nodes)?;
         self.operator.finalize_upgrade();
         self.await_operator()?;
-        self.until(
+        self.run_until(
             self.convergence_timeout(),
             "operator",
             "every shard has the new format",

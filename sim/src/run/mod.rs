@@ -1,8 +1,9 @@
 //! Runs the whole simulation for one seed and reports whether it passed.
 //!
-//! An operator prepares the seed's layout. Clients send requests while faults are injected. Then
-//! all faults end, and within a time limit every recoverable node must serve requests, the queues
-//! must be emptied and the replicas must agree. Finally, all recorded client calls are checked.
+//! A simulated operator creates the shards, namespaces and partitions. Clients send requests while
+//! faults are injected. Then all faults end, and the cluster has a time limit to recover: every
+//! recoverable node must serve requests, the queues must be emptied and the replicas must agree.
+//! Finally, all recorded client calls are checked.
 
 mod endings;
 mod settled;
@@ -210,7 +211,7 @@ impl Run {
         self.run_ending()?;
         self.work_until_covered()?;
         self.workload.quiesce(&mut self.world);
-        self.until(DRAIN_MAX, "drain", "all work is drained", |run| {
+        self.run_until(DRAIN_MAX, "drain", "all work is drained", |run| {
             run.workload.is_drained()
         })?;
         self.await_started_workflows()?;
@@ -219,15 +220,15 @@ impl Run {
         let same = "all nodes have the same applied index";
         let is_same =
             |run: &Self| run.are_nodes_running() && settled::have_same_applied_index(&run.world);
-        self.until(most, "convergence", same, is_same)?;
+        self.run_until(most, "convergence", same, is_same)?;
         self.await_members()?;
         let compared = "the leader has verified the digest of every running member";
-        self.until(most, "agreement", compared, |run| {
+        self.run_until(most, "agreement", compared, |run| {
             run.are_nodes_running() && settled::are_digests_confirmed(&run.world)
         })?;
         // Wait for convergence again: the leader may have written more entries meanwhile, and the
         // final checks compare all nodes.
-        self.until(most, "convergence", same, is_same)?;
+        self.run_until(most, "convergence", same, is_same)?;
         self.late.append(&mut self.faults.violations(&self.world));
         self.check_client_stats();
         self.checker.borrow_mut().finish(&self.world);
@@ -402,7 +403,7 @@ impl Run {
             let shown = if whole_history {
                 events
             } else {
-                excerpt(events, around)
+                events_around(events, around)
             };
             shown.iter().map(ToString::to_string).collect()
         });
@@ -429,14 +430,15 @@ impl Run {
             by_check: checks.judged.by_check,
             held: checks.held,
             rows_most: checks.rows_most,
-            calls: sum(work.calls.iter().map(|((op, _), n)| (*op, *n))),
-            answers: sum(work.calls.iter().map(|((_, sort), n)| (*sort, *n))),
-            faults: sum(self
-                .faults
-                .stats()
-                .into_iter()
-                .chain(self.ending.map(|name| (name, 1)))
-                .chain(checks.upgraded.then_some(("upgrade-finalized", 1)))),
+            calls: sum_by_name(work.calls.iter().map(|((op, _), n)| (*op, *n))),
+            answers: sum_by_name(work.calls.iter().map(|((_, sort), n)| (*sort, *n))),
+            faults: sum_by_name(
+                self.faults
+                    .stats()
+                    .into_iter()
+                    .chain(self.ending.map(|name| (name, 1)))
+                    .chain(checks.upgraded.then_some(("upgrade-finalized", 1))),
+            ),
             odd: self.points.fire_counts(),
         }
     }
@@ -467,7 +469,7 @@ impl Run {
     }
 }
 
-fn sum(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Counts {
+fn sum_by_name(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Counts {
     let mut sums = Counts::new();
     for (name, count) in counts {
         *sums.entry(name.to_owned()).or_default() += count;
@@ -476,7 +478,7 @@ fn sum(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Counts {
 }
 
 /// The history events around the time `at`: most of them before it, and a few after it.
-fn excerpt(events: &[Event], at: Duration) -> &[Event] {
+fn events_around(events: &[Event], at: Duration) -> &[Event] {
     let after = events.partition_point(|event| event.at <= at);
     let to = (after + SHOWN_EVENTS / 4).min(events.len());
     let from = to.saturating_sub(SHOWN_EVENTS);

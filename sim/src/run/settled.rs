@@ -87,7 +87,7 @@ pub(super) fn pending_outboxes(world: &World, lasts: impl Fn(&str) -> bool) -> V
 }
 
 /// The state of each node and replica, for a report.
-pub(super) fn describe(world: &World) -> String {
+pub(super) fn describe_nodes(world: &World) -> String {
     let replicas = world.replicas();
     let each = world.nodes.iter().enumerate().map(|(id, node)| {
         let own = replicas.iter().filter(|it| it.node == id);

@@ -49,7 +49,7 @@ impl Run {
     }
 
     pub(super) fn await_nodes(&mut self) -> Result<(), Stop> {
-        self.until(
+        self.run_until(
             CONVERGE_MAX,
             "recovery",
             "every recoverable node is serving",
@@ -58,7 +58,7 @@ impl Run {
     }
 
     pub(super) fn await_operator(&mut self) -> Result<(), Stop> {
-        self.until(
+        self.run_until(
             OPERATOR_MAX,
             "operator",
             "the operator's calls succeed",
@@ -71,7 +71,7 @@ impl Run {
         let whole = "every running replica is a voter and no membership change is in progress";
         let has_members =
             |run: &Self| run.are_nodes_running() && settled::has_settled_membership(&run.world);
-        self.until(self.convergence_timeout(), "members", whole, has_members)
+        self.run_until(self.convergence_timeout(), "members", whole, has_members)
     }
 
     /// Waits until the workflows that have already begun are finished.
@@ -107,7 +107,7 @@ impl Run {
     }
 
     /// Runs until a condition holds. Reports a liveness violation on timeout.
-    pub(super) fn until(
+    pub(super) fn run_until(
         &mut self,
         most: Duration,
         check: &'static str,
@@ -155,7 +155,7 @@ impl Run {
     }
 
     fn liveness_violation(&self, check: &'static str, what: String) -> Violation {
-        let what = format!("{what}; {}", settled::describe(&self.world));
+        let what = format!("{what}; {}", settled::describe_nodes(&self.world));
         Violation {
             sort: Sort::Liveness,
             promise: "P8",

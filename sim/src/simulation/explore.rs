@@ -117,7 +117,7 @@ impl Explorer {
             let kept = shrink(all.clone(), |fewer| {
                 let mut running = Running::start(seed, Some(fewer))?;
                 while !running.has_ended(self.timeout)? {
-                    pause();
+                    sleep_between_polls();
                 }
                 let same = running
                     .read_failure(self.timeout)?
@@ -155,7 +155,7 @@ impl Explorer {
             if running.is_empty() {
                 return Ok(failed);
             }
-            pause();
+            sleep_between_polls();
             for mut one in std::mem::take(&mut running) {
                 match one.has_ended(self.timeout)? {
                     true => {
@@ -171,7 +171,7 @@ impl Explorer {
     }
 }
 
-fn pause() {
+fn sleep_between_polls() {
     #[expect(
         clippy::disallowed_methods,
         reason = "it waits for processes, outside of every simulation"

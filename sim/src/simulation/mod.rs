@@ -344,7 +344,7 @@ impl RunningSimulation {
                 return Ok(());
             }
             if now > self.limit {
-                return Err(Failure::OutOfTime(self.unfinished(&ends)));
+                return Err(Failure::OutOfTime(self.unfinished_programs(&ends)));
             }
         }
     }
@@ -439,10 +439,10 @@ impl RunningSimulation {
                 });
             }
         }
-        Ok(self.unfinished(ends).is_empty())
+        Ok(self.unfinished_programs(ends).is_empty())
     }
 
-    fn unfinished(&self, ends: &Ends) -> Vec<String> {
+    fn unfinished_programs(&self, ends: &Ends) -> Vec<String> {
         let open = self
             .programs
             .iter()

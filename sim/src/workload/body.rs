@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use quorate_client::{Message, Meta};
 
-use crate::history::{is_keyed, key};
+use crate::history::{is_keyed, key_of_body};
 use crate::seed::mix;
 
 /// The shortest body: the number, the length and four bytes of padding.
@@ -22,7 +22,7 @@ pub(crate) fn message(queue: &str, number: u64, bytes: usize) -> Message<Bytes> 
 
 /// Returns a body's number and length. The length is 0 if the workload cannot have published this
 /// message to this queue.
-pub(crate) fn check(queue: &str, body: &Bytes, meta: &Meta) -> (u64, usize) {
+pub(crate) fn parse_and_verify(queue: &str, body: &Bytes, meta: &Meta) -> (u64, usize) {
     let Some((number, rest)) = body.split_first_chunk::<8>() else {
         return (0, 0);
     };
@@ -57,7 +57,7 @@ fn body(number: u64, bytes: usize) -> Bytes {
 fn meta(queue: &str, number: u64) -> Meta {
     let mut message = Message::new(());
     if is_keyed(queue) {
-        message = message.key(format!("key-{}", key(number)));
+        message = message.key(format!("key-{}", key_of_body(number)));
     } else if number.is_multiple_of(3) {
         message = message.key(number.to_be_bytes().to_vec());
     }
@@ -81,7 +81,7 @@ mod tests {
         for (number, bytes) in [(1, 16), (2, 17), (105, 40), (9, 65_536), (10, 3)] {
             let made = message("q", number, bytes);
             assert_eq!(
-                check("q", &made.value, &made.meta),
+                parse_and_verify("q", &made.value, &made.meta),
                 (number, bytes.max(BYTES_MIN))
             );
         }
@@ -91,12 +91,12 @@ mod tests {
     fn corrupt_body_is_rejected() {
         let made = message("q", 15, 100);
         assert_eq!(
-            check("q", &made.value.slice(..99), &made.meta),
+            parse_and_verify("q", &made.value.slice(..99), &made.meta),
             (15, 0),
             "cut off"
         );
         assert_eq!(
-            check("q", &made.value, &Meta::default()),
+            parse_and_verify("q", &made.value, &Meta::default()),
             (15, 0),
             "without its key"
         );
@@ -104,24 +104,24 @@ mod tests {
             let mut bytes = made.value.to_vec();
             bytes[at] ^= 1;
             assert_eq!(
-                check("q", &bytes.into(), &made.meta),
+                parse_and_verify("q", &bytes.into(), &made.meta),
                 (15, 0),
                 "a flipped bit"
             );
         }
         let other = message("q", 16, 100);
         assert_eq!(
-            check("q", &other.value, &made.meta),
+            parse_and_verify("q", &other.value, &made.meta),
             (16, 0),
             "another message's key"
         );
         assert_eq!(
-            check("keyed-1", &made.value, &made.meta),
+            parse_and_verify("keyed-1", &made.value, &made.meta),
             (15, 0),
             "of another queue"
         );
         assert_eq!(
-            check("q", &Bytes::from_static(b"short"), &Meta::default()),
+            parse_and_verify("q", &Bytes::from_static(b"short"), &Meta::default()),
             (0, 0)
         );
     }

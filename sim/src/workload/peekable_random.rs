@@ -26,7 +26,7 @@ impl PeekableRandom {
     }
 
     /// Predicts the name that the client will choose for its next producer session.
-    pub(crate) fn session(&self) -> String {
+    pub(crate) fn predict_session_name(&self) -> String {
         let mut state = self.0.lock();
         let mut bytes = [0; 16];
         state.rng.fill(&mut bytes);
@@ -62,7 +62,7 @@ mod tests {
     fn predicting_a_session_name_does_not_consume_random_numbers() {
         let random = PeekableRandom::new(Rng::new(1, "client"));
         for _ in 0..10 {
-            let told = random.session();
+            let told = random.predict_session_name();
             assert_eq!(
                 told,
                 format!("{:016x}{:016x}", random.next_u64(), random.next_u64())

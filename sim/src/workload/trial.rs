@@ -79,7 +79,12 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
     let took = (interpose::real_now() - began).as_secs_f64();
     let speed = world.elapsed().as_secs_f64() / took;
     eprintln!("seed {seed}: {took:.1} s of real time, {speed:.1} simulated s per real s");
-    Ok(report(&workload, &history, world.elapsed(), applied))
+    Ok(summarize_trial(
+        &workload,
+        &history,
+        world.elapsed(),
+        applied,
+    ))
 }
 
 fn world_options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
@@ -152,7 +157,12 @@ impl Crashing {
     }
 }
 
-fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u64) -> Trial {
+fn summarize_trial(
+    workload: &Workload,
+    history: &History,
+    elapsed: Duration,
+    applied: u64,
+) -> Trial {
     let stats = workload.stats();
     let lines = history.look(|events| {
         events.iter().fold(String::new(), |mut lines, event| {

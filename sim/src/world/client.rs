@@ -72,8 +72,8 @@ impl ClientHost {
     }
 
     /// Pauses or resumes the host's work. Time and the client library's timers keep running, as
-    /// they do for a node (see [`Fault::Pause`](crate::plan::Fault::Pause)). The caller must
-    /// therefore also hold the host's network traffic.
+    /// they do for a node (see [`Fault::Pause`](crate::plan::Fault::Pause)). The library could thus
+    /// still send messages, so the caller must also hold the host's network traffic.
     pub(crate) fn pause(&self, paused: bool) {
         let by = self.paused.get();
         self.paused

@@ -2,7 +2,8 @@
 //! delay them.
 //!
 //! The underlying network simulator, Turmoil, stores one state per link, but faults can overlap.
-//! This module combines them: cutting overrides holding back, which overrides loss and latency.
+//! This module combines a link's faults by priority. A cut takes precedence over holding messages
+//! back, and both take precedence over loss and latency.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -92,12 +93,12 @@ impl Net {
     /// Cuts the link from one host to another, which loses the messages in flight. Each cut needs
     /// its own [`Net::heal`].
     pub(crate) fn cut(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
-        self.change(sim, from, to, |link| *link.cut_count_mut(from, to) += 1);
+        self.update_link(sim, from, to, |link| *link.cut_count_mut(from, to) += 1);
     }
 
     /// Undoes one cut.
     pub(crate) fn heal(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
-        self.change(sim, from, to, |link| *link.cut_count_mut(from, to) -= 1);
+        self.update_link(sim, from, to, |link| *link.cut_count_mut(from, to) -= 1);
     }
 
     /// Makes connection attempts from one host to another fail with a refusal instead of silence.
@@ -108,12 +109,12 @@ impl Net {
 
     /// Holds back all messages between two hosts. Each hold needs its own [`Net::release`].
     pub(crate) fn hold(&mut self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize) {
-        self.change(sim, a, b, |link| link.held += 1);
+        self.update_link(sim, a, b, |link| link.held += 1);
     }
 
     /// Undoes one hold. After the last, the held messages arrive at once.
     pub(crate) fn release(&mut self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize) {
-        self.change(sim, a, b, |link| link.held -= 1);
+        self.update_link(sim, a, b, |link| link.held -= 1);
     }
 
     /// Sets the loss rate per million messages for fault `who`, or clears it with `None`. Turmoil
@@ -125,7 +126,7 @@ impl Net {
         who: usize,
         rate: Option<u32>,
     ) {
-        self.change(sim, a, b, |link| match rate {
+        self.update_link(sim, a, b, |link| match rate {
             Some(rate) => drop(link.losses.insert(who, rate)),
             None => drop(link.losses.remove(&who)),
         });
@@ -139,7 +140,7 @@ impl Net {
         who: usize,
         latency: Option<Latency>,
     ) {
-        self.change(sim, a, b, |link| match latency {
+        self.update_link(sim, a, b, |link| match latency {
             Some(latency) => drop(link.latencies.insert(who, latency)),
             None => drop(link.latencies.remove(&who)),
         });
@@ -175,7 +176,7 @@ impl Net {
     }
 
     /// Updates the faults of the link between two hosts, and applies the result to Turmoil.
-    fn change(
+    fn update_link(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
         a: usize,

@@ -53,7 +53,7 @@ pub fn tests() -> Vec<Trial> {
 
 fn a_missing_batch_is_corruption(dir: &Path) -> bool {
     open_and_append(dir, &[record(0, 500), record(1, 500), record(2, 500)]).expect("a new log");
-    damage(dir, |bytes| {
+    edit_first_segment(dir, |bytes| {
         let start = payload_offset(bytes, 1) / BLOCK * BLOCK;
         bytes[start..start + BLOCK].fill(0);
     });
@@ -71,7 +71,7 @@ fn the_log_goes_on_after_a_torn_batch(dir: &Path, next_bytes: usize) -> bool {
     tear_second_batch(dir);
     let went_on = open_and_append(dir, &[record(1, next_bytes)]).is_ok();
     // Simulate a second crash, before the first segment's summary is written.
-    damage(dir, |bytes| {
+    edit_first_segment(dir, |bytes| {
         bytes[SEGMENT_BYTES as usize - BLOCK..SEGMENT_BYTES as usize].fill(0)
     });
     went_on
@@ -81,7 +81,7 @@ fn the_log_goes_on_after_a_torn_batch(dir: &Path, next_bytes: usize) -> bool {
 
 fn tear_second_batch(dir: &Path) {
     open_and_append(dir, &[record(0, 100_000), record(1, 9000)]).expect("a new log");
-    damage(dir, |bytes| bytes[payload_offset(bytes, 1) + 5000] = 0);
+    edit_first_segment(dir, |bytes| bytes[payload_offset(bytes, 1) + 5000] = 0);
 }
 
 fn record(index: u64, bytes: usize) -> Record {
@@ -105,7 +105,7 @@ fn payload_offset(bytes: &[u8], index: u8) -> usize {
         .expect("the record is in the segment")
 }
 
-fn damage(dir: &Path, change: impl FnOnce(&mut [u8])) {
+fn edit_first_segment(dir: &Path, change: impl FnOnce(&mut [u8])) {
     let file = dir.join("log/segment-1");
     let mut bytes = fs::read(&file).expect("the first segment");
     change(&mut bytes);

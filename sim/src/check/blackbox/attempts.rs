@@ -1,9 +1,9 @@
 //! Checks that the attempt number of each delivery is one more than the number of times the message
 //! has failed.
 //!
-//! A consumer's retry counts as a failure, a release (a plain requeue) does not, and redriving a
+//! A retry by a consumer counts as a failure, but a release (a plain requeue) does not. Redriving a
 //! dead-lettered message resets the count. A delivery that no client saw may also have failed, so
-//! the check accepts a range.
+//! the check accepts a range of attempt numbers.
 
 use std::collections::BTreeMap;
 

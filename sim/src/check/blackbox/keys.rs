@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use crate::check::history_index::{Delivery, Fate, QueueHistory};
 use crate::check::report::Report;
-use crate::history::{How, Who, key};
+use crate::history::{How, Who, key_of_body};
 
 const CHECK: &str = "B9-key-order";
 
@@ -43,7 +43,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
             Seen::Delivered(nth) => {
                 let delivery = &queue.deliveries[nth];
                 let mine = handed.entry(delivery.who).or_default();
-                let earlier = open.get(&key(delivery.body)).and_then(|places| {
+                let earlier = open.get(&key_of_body(delivery.body)).and_then(|places| {
                     let waits = |(position, sent): &(&u64, &usize)| {
                         !mine.contains_key(position)
                             && !may_be_deleted_between(queue, **sent, delivery.event)
@@ -71,7 +71,7 @@ fn positions_by_key(queue: &QueueHistory<'_>) -> BTreeMap<u64, BTreeMap<u64, usi
     for send in queue.sends.iter().rev() {
         if let Some(position) = send.position.or_else(|| delivered.get(&send.body).copied()) {
             places
-                .entry(key(send.body))
+                .entry(key_of_body(send.body))
                 .or_default()
                 .insert(position, send.invoked);
         }

@@ -195,7 +195,7 @@ mod tests {
         story.published(1, 7, 1);
         let under_way = story.send(1, 8);
         story.delivered(5, 1, 4, 1, 7);
-        story.receipt(1, under_way, 2);
+        story.record_receipt(1, under_way, 2);
         story.published(1, 9, 3);
         story.delivered(6, 2, 3, 1, 8); // may have been leased before the first was seen
         assert_eq!(story.run_check(check), Vec::<String>::new());

@@ -82,7 +82,7 @@ mod tests {
         story.delivered(5, 1, 1, 1, 7);
         story.acked(5, 1, 1);
         assert!(story.run_check(check).is_empty(), "not drained yet");
-        story.empty(2);
+        story.record_empty_queue(2);
         let found = story.run_check(check);
         assert!(
             found.len() == 1 && found[0].contains("q 2 (#1 body 8)"),
@@ -100,7 +100,7 @@ mod tests {
             story.published(1, 7, 1);
             story.delivered(5, 1, 1, 1, 7);
             story.settled(5, 1, 1, How::Ack, answer);
-            story.empty(1);
+            story.record_empty_queue(1);
             assert_eq!(story.run_check(check).len(), lost);
         }
     }

@@ -89,7 +89,7 @@ mod tests {
         story.delivered(5, 3, 5, 1, 3);
         story.acked(5, 3, 5);
         story.acked(5, 2, 4);
-        story.empty(3);
+        story.record_empty_queue(3);
         story
     }
 
@@ -125,7 +125,7 @@ mod tests {
             crate::history::Answer::Refused("STALE_LEASE".into()),
         );
         story.acked(6, 6, 7);
-        story.empty(6);
+        story.record_empty_queue(6);
         assert_eq!(story.run_check(super::check), Vec::<String>::new());
     }
 

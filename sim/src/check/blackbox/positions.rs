@@ -151,8 +151,8 @@ mod tests {
         let a = story.send(1, 7);
         let b = story.send(2, 8);
         let c = story.send(3, 9);
-        story.receipt(1, a, 3);
-        story.receipt(2, b, 1);
+        story.record_receipt(1, a, 3);
+        story.record_receipt(2, b, 1);
         assert_eq!(
             story.run_check(check),
             Vec::<String>::new(),
@@ -182,8 +182,8 @@ mod tests {
         let mut story = HistoryBuilder::default();
         let a = story.send(1, 7);
         let b = story.send(1, 8);
-        story.receipt(1, a, 2);
-        story.receipt(1, b, 1);
+        story.record_receipt(1, a, 2);
+        story.record_receipt(1, b, 1);
         assert!(story.run_check(check)[0].contains("of the same session"));
     }
 

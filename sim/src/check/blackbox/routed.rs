@@ -1,8 +1,8 @@
 //! Checks message positions (offsets) and queue statistics for queues that are fed by exchanges.
 //!
 //! Each confirmed publish must get a unique position, higher than every position that was confirmed
-//! before the publish began. Statistics must agree with those publishes, but the check allows a
-//! margin. Dead letters also add messages to a queue, and no client gets a confirmation for them.
+//! before the publish began. Statistics must agree with those publishes within a margin. The margin
+//! allows for dead letters, which enter a queue without a confirmation to any client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,7 +121,7 @@ mod tests {
     fn accepted_last_positions(story: impl Fn() -> HistoryBuilder) -> Vec<u64> {
         let is_accepted = |last: &u64| {
             let mut story = story();
-            story.empty(*last);
+            story.record_empty_queue(*last);
             story.run_check(super::super::check).is_empty()
         };
         (0..9).filter(is_accepted).collect()

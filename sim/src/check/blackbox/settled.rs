@@ -1,6 +1,8 @@
-//! Checks that acknowledgements are final: an acknowledged message is never redelivered, a delivery
-//! is acknowledged or requeued at most once, and a request that refers to a superseded delivery is
-//! rejected.
+//! Checks that acknowledgements are final:
+//!
+//! - an acknowledged message is never redelivered;
+//! - a delivery is acknowledged or requeued at most once;
+//! - once a message is redelivered, requests that refer to its earlier delivery are rejected.
 
 use std::collections::BTreeMap;
 

@@ -201,7 +201,7 @@ mod tests {
             let mut story = history_with_transaction(answer);
             story.delivered(6, 2, 2, 1, 8);
             story.delivered(6, 3, 3, 1, 9);
-            story.empty(3);
+            story.record_empty_queue(3);
             assert_eq!(story.run_check(check), Vec::<String>::new());
         }
         for answer in [
@@ -211,7 +211,7 @@ mod tests {
             let mut story = history_with_transaction(answer);
             story.delivered(6, 1, 2, 2, 7);
             story.acked(6, 1, 2);
-            story.empty(1);
+            story.record_empty_queue(1);
             assert_eq!(story.run_check(check), Vec::<String>::new());
         }
     }
@@ -252,7 +252,7 @@ mod tests {
                 unknown_answer(),
                 |story| {
                     story.delivered(6, 3, 2, 1, 9);
-                    story.empty(3);
+                    story.record_empty_queue(3);
                 },
                 "q was empty at #2 and body 8 had not been delivered",
             ),

@@ -1,8 +1,9 @@
 //! Checks that client operations are linearizable, using the committed Raft log as the order.
 //!
-//! It replays the log on a reference model and finds, for each completed operation, the earliest
-//! entry that gives the same response: its *witness*. An operation that starts after another ends
-//! must have a later witness, or the same one if it is a read.
+//! The check replays the log on a reference model. For each completed operation, it finds the
+//! earliest entry that gives the same response. That entry is the operation's *witness*. An
+//! operation that starts after another ends must have a later witness. A read may also have the
+//! same witness.
 //!
 //! Consumer disconnects and prefetch changes have no witness; `replay` checks those.
 

@@ -108,9 +108,10 @@ impl<'a> Witness<'a, '_> {
                 session,
                 |outcome| matches!(outcome, Ok(Reply::ProducerOpened(opened)) if opened.last_seq == *last_seq),
             ),
-            // A close also succeeds if the session has already expired or been fenced. So does a
-            // failed attempt to resume the session: a client that lost the response to its close
-            // tries to resume, to learn whether the session is gone.
+            // Two kinds of entry can explain a successful close. One is the close command, even if
+            // the session had already expired or been fenced. The other is a failed attempt to
+            // resume the session: a client that lost the response to its close tries to resume, to
+            // learn whether the session is gone.
             (Call::CloseProducer { session }, Answer::Done) => {
                 let mut candidates = candidates_for(&facts.closes, session, |outcome| {
                     matches!(

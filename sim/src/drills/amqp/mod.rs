@@ -20,7 +20,7 @@ use quorate_amqp::wire::table::{self, string};
 use quorate_amqp::{Config, Gateway, method};
 
 use super::harness::{OPERATOR, Outcome, Stage, ms};
-use super::orders::bodies;
+use super::orders::read_bodies;
 use crate::disk::Loss;
 use crate::world::Seeded;
 use peer::Peer;
@@ -56,7 +56,7 @@ pub(super) fn run(stage: &mut Stage, protocol: Protocol) -> Outcome {
         stage.wait(pause)
     };
     for loss in [Loss::Nothing, Loss::Unsynced, Loss::Torn] {
-        start(stage, &progress, protocol);
+        start_gateway_and_clients(stage, &progress, protocol);
         advance(stage, 30)?;
         let leader = stage.leader()?;
         stage.world.crash(leader, loss);
@@ -72,13 +72,13 @@ pub(super) fn run(stage: &mut Stage, protocol: Protocol) -> Outcome {
         }
         stage.world.kill_client(OPERATOR);
     }
-    start(stage, &progress, protocol);
+    start_gateway_and_clients(stage, &progress, protocol);
     advance(stage, 0)?;
     stage.world.kill_client(OPERATOR);
     check(stage, &progress.confirmed.take())
 }
 
-fn start(stage: &mut Stage, progress: &Rc<Progress>, protocol: Protocol) {
+fn start_gateway_and_clients(stage: &mut Stage, progress: &Rc<Progress>, protocol: Protocol) {
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     let books = Rc::clone(&stage.books);
     let progress = Rc::clone(progress);
@@ -103,7 +103,7 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>, protocol: Protocol) {
                     let random = Arc::new(Seeded::new(host.rng()));
                     let own =
                         quorate_stomp::Gateway::new(Config::default(), random, host.builders());
-                    stomp::work(&gateway, &own, &progress).await
+                    stomp::run_clients(&gateway, &own, &progress).await
                 }
             };
             books.broken.replace(ended.err());
@@ -111,7 +111,7 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>, protocol: Protocol) {
     });
 }
 
-async fn connect(gateway: &Gateway) -> Outcome<Peer> {
+async fn connect_and_declare(gateway: &Gateway) -> Outcome<Peer> {
     let mut peer = Peer::open(gateway).await?;
     let ordered = [
         ("x-quorate-order", "total"),
@@ -145,7 +145,7 @@ async fn connect(gateway: &Gateway) -> Outcome<Peer> {
 }
 
 async fn publish(gateway: &Gateway, progress: &Progress) -> Outcome {
-    let mut peer = connect(gateway).await?;
+    let mut peer = connect_and_declare(gateway).await?;
     peer.call(&method!(Confirm, confirm::Select { nowait: false }))
         .await?;
     let before = progress.sent.get();
@@ -174,7 +174,7 @@ fn destination(number: u64) -> &'static str {
 }
 
 async fn forward_in_transactions(gateway: &Gateway, progress: &Progress) -> Outcome {
-    let mut peer = connect(gateway).await?;
+    let mut peer = connect_and_declare(gateway).await?;
     peer.call(&method!(
         Basic,
         basic::Qos {
@@ -231,7 +231,7 @@ async fn forward_in_transactions(gateway: &Gateway, progress: &Progress) -> Outc
 fn check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
     for queue in [OUT, DEAD] {
         let stored = stage.operator_call("read a queue", move |client| async move {
-            bodies(&client, queue).await
+            read_bodies(&client, queue).await
         })?;
         let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();
         let expected: Vec<&u64> = confirmed

@@ -5,16 +5,16 @@ use quorate_stomp::Gateway;
 use quorate_stomp::frame::{Head, HeadParser, Version, Writer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use super::{IN, OUT, Progress, connect, destination};
+use super::{IN, OUT, Progress, connect_and_declare, destination};
 use crate::drills::harness::{Outcome, ms};
 
-pub(super) async fn work(
+pub(super) async fn run_clients(
     amqp: &quorate_amqp::Gateway,
     gateway: &Gateway,
     progress: &Progress,
 ) -> Outcome {
     // Set up the queues over AMQP, because STOMP cannot bind the dead-letter queue.
-    connect(amqp).await?;
+    connect_and_declare(amqp).await?;
     let both = futures::future::try_join(
         publish(gateway, progress),
         forward_in_transactions(gateway, progress),

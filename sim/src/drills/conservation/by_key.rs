@@ -1,8 +1,8 @@
 //! Tests that dead letters are not lost when they are routed by key and cannot be delivered yet.
 //!
-//! Odd-numbered messages match no binding until the end. Even-numbered messages match two bindings.
-//! One of the two stops routing whenever the user who created it lacks permission. All messages
-//! must arrive eventually.
+//! Odd-numbered messages match no binding until the end of the drill. Even-numbered messages match
+//! two bindings. One of those bindings stops routing while its creator's permission is revoked. All
+//! messages must arrive eventually.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -23,7 +23,7 @@ const ODD: &str = "odd";
 /// The name of a user, and of the queue that this user binds.
 const WATCHER: &str = "watcher";
 
-fn grant() -> Grant {
+fn watcher_grant() -> Grant {
     Grant::queue("*", [Permission::Manage, Permission::Consume])
 }
 
@@ -41,7 +41,7 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
                 NewUser {
                     password: None,
                     token,
-                    grants: vec![grant()],
+                    grants: vec![watcher_grant()],
                 },
             )
             .await
@@ -87,17 +87,17 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
 pub(super) fn set_watcher_granted(stage: &mut Stage, is_granted: bool) -> Outcome {
     stage.operator_call("change the watcher's grant", move |root| async move {
         let users = root.users();
-        users.grant(WATCHER, grant()).await?;
+        users.grant(WATCHER, watcher_grant()).await?;
         if is_granted {
             Ok(())
         } else {
-            users.revoke(WATCHER, grant()).await
+            users.revoke(WATCHER, watcher_grant()).await
         }
     })
 }
 
-/// Checks that dead letters on the working binding have already arrived. Then repairs the other
-/// bindings, and checks that their queues catch up.
+/// Checks that the binding that always worked has already delivered its dead letters. Then repairs
+/// the other bindings, and checks that their queues catch up.
 pub(super) fn repair_bindings_and_check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
     let (even, odd) = confirmed
         .iter()

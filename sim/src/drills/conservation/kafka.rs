@@ -7,7 +7,7 @@ use super::length_limited_settings;
 use crate::drills::harness::{Outcome, Stage};
 use crate::drills::kafka::peer::{Peer, Producer};
 use crate::drills::kafka::{describe_error, operator_call};
-use crate::drills::orders::bodies;
+use crate::drills::orders::read_bodies;
 use crate::world::{ROOT, token_of};
 
 const SOURCE: &str = "by-kafka";
@@ -60,8 +60,9 @@ pub(super) fn produce(stage: &mut Stage, by: Producer, number: u64) -> Outcome {
 
 /// Checks that each number below `end` reached the dead-letter queue once, in order.
 pub(super) fn check(stage: &mut Stage, end: u64) -> Outcome {
-    let stored =
-        stage.operator_call("read a queue", async |client| bodies(&client, TARGET).await)?;
+    let stored = stage.operator_call("read a queue", async |client| {
+        read_bodies(&client, TARGET).await
+    })?;
     if stored
         .iter()
         .cloned()

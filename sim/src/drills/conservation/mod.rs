@@ -22,7 +22,7 @@ use quorate_client::{
 
 use super::harness::{LOAD, NODES, OPERATOR, Outcome, Stage, ms};
 use super::http::Ledger;
-use super::orders::bodies;
+use super::orders::read_bodies;
 use crate::disk::Loss;
 use crate::world::{GUEST, ROOT, Seeded, token_of};
 
@@ -300,7 +300,7 @@ fn set_gate_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
 /// Checks that the queue holds each confirmed message once, in order.
 fn check(stage: &mut Stage, queue: &'static str, confirmed: &BTreeSet<u64>) -> Outcome {
     let stored = stage.operator_call("read a queue", move |client| async move {
-        bodies(&client, queue).await
+        read_bodies(&client, queue).await
     })?;
     let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();
     let is_unique = stored.iter().collect::<BTreeSet<_>>().len() == stored.len();

@@ -10,7 +10,7 @@ use quorate_client::Error;
 
 use super::harness::{LOAD, NODES, OPERATOR, Outcome, Stage, ms};
 use super::shards::catalogue::set_balancing_paused;
-use super::shards::{audit, create_admin, settle};
+use super::shards::{audit, await_balanced, create_admin};
 use crate::disk::Loss;
 pub(super) use ledger::Ledger;
 use ledger::QUEUE;
@@ -26,7 +26,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     }
     create_admin(stage)?;
     let ledger = Ledger::open(stage, PARTITIONS)?;
-    settle(stage)?;
+    await_balanced(stage)?;
     set_balancing_paused(stage, true)?;
     let workload = Rc::clone(&ledger);
     let host = Rc::clone(&stage.world.clients[LOAD]);

@@ -23,7 +23,7 @@ pub(super) struct Member {
     generation: i32,
 }
 
-pub(super) fn group(name: &str) -> GroupId {
+pub(super) fn group_id(name: &str) -> GroupId {
     GroupId(name.to_owned().into())
 }
 
@@ -39,7 +39,7 @@ impl Member {
     /// Joins or rejoins the consumer group, which starts a new generation.
     pub(super) async fn join(&self, peer: &mut Peer) -> Result<Self, Code> {
         let join = JoinGroupRequest::default()
-            .with_group_id(group(GROUP))
+            .with_group_id(group_id(GROUP))
             .with_member_id(self.id.clone())
             .with_session_timeout_ms(600_000)
             .with_rebalance_timeout_ms(2000)
@@ -51,7 +51,7 @@ impl Member {
         let id = joined.member_id;
         let generation = joined.generation_id;
         let sync = SyncGroupRequest::default()
-            .with_group_id(group(GROUP))
+            .with_group_id(group_id(GROUP))
             .with_member_id(id.clone());
         peer.call(&sync.with_generation_id(generation), 2, |it| it.error_code)
             .await
@@ -60,7 +60,7 @@ impl Member {
 
     pub(super) async fn heartbeat(&self, peer: &mut Peer) -> Result<(), Code> {
         let beat = HeartbeatRequest::default()
-            .with_group_id(group(GROUP))
+            .with_group_id(group_id(GROUP))
             .with_member_id(self.id.clone());
         peer.call(&beat.with_generation_id(self.generation), 2, |it| {
             it.error_code
@@ -72,7 +72,7 @@ impl Member {
     pub(super) async fn commit(&self, peer: &mut Peer, offset: i64) -> Result<(), Code> {
         let offset = OffsetCommitRequestPartition::default().with_committed_offset(offset);
         let commit = OffsetCommitRequest::default()
-            .with_group_id(group(GROUP))
+            .with_group_id(group_id(GROUP))
             .with_member_id(self.id.clone())
             .with_generation_id_or_member_epoch(self.generation)
             .with_topics(vec![
@@ -88,12 +88,12 @@ impl Member {
 
 /// Fetches a consumer group's committed offset in partition 0. Waits until no open transaction has
 /// a pending offset there.
-pub(super) async fn committed(peer: &mut Peer, name: &str) -> Result<i64, Code> {
+pub(super) async fn fetch_committed_offset(peer: &mut Peer, name: &str) -> Result<i64, Code> {
     let wanted = OffsetFetchRequestTopic::default()
         .with_name(topic(EVENTS))
         .with_partition_indexes(vec![0]);
     let fetch = OffsetFetchRequest::default()
-        .with_group_id(group(name))
+        .with_group_id(group_id(name))
         .with_require_stable(true)
         .with_topics(Some(vec![wanted]));
     let found = peer

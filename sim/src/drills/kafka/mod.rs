@@ -1,6 +1,7 @@
-//! Tests Kafka transactions over three shards, an idempotent producer, compaction, record deletion
-//! and a consumer group. Meanwhile nodes crash and are cut off, and an operator's aborts race with
-//! commits. Finally restores a backup that was taken under load.
+//! Tests these Kafka features: transactions that span three shards, an idempotent producer,
+//! compaction, record deletion and a consumer group. Meanwhile, nodes crash and are cut off, and an
+//! operator aborts transactions while their producers try to commit them. Finally, the drill
+//! restores a backup that was taken under load.
 
 mod group;
 pub(super) mod peer;
@@ -18,7 +19,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{AlterConfigsRequest, CreateTopicsRequest};
 
 use super::harness::{LOAD, NODES, OPERATOR, Outcome, Shape, Stage, ms};
-use super::shards::{SLOW, loss, set_partitioned, settle};
+use super::shards::{SLOW, await_balanced, loss, set_partitioned};
 use crate::disk::Loss;
 use crate::plan::Profile;
 use crate::seed::Rng;
@@ -41,7 +42,7 @@ const WRITERS: usize = 4;
 const ABORTS: usize = 2;
 
 /// The `buggify` hooks to enable in this drill. The only one delays backups.
-pub(super) fn hooks() -> Profile {
+pub(super) fn hook_profile() -> Profile {
     Profile {
         plain: true,
         hooks: vec![("node/backup_cut/late".into(), 100)],
@@ -164,7 +165,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.until("the operator aborts transactions", |_| {
         history.aborted.borrow().len() >= ABORTS
     })?;
-    settle(stage)?;
+    await_balanced(stage)?;
     let backup = loss::back_up(stage)?;
     history.is_closed.set(true);
     stage.until("the producers finish", |_| history.has_ended.get())?;
@@ -186,7 +187,7 @@ fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
             .add_partitions("default", 3, shards)
             .await
     })?;
-    settle(stage)?;
+    await_balanced(stage)?;
     operator_call(stage, "create the topics", async |mut peer| {
         for name in [EVENTS, PLAIN.0, COMPACTED.0] {
             let one = CreatableTopic::default()
@@ -325,7 +326,7 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
                 .map_err(describe_error)?;
             match (
                 first.commit(&mut peer, 1).await,
-                group::committed(&mut peer, group::GROUP).await,
+                group::fetch_committed_offset(&mut peer, group::GROUP).await,
             ) {
                 (Err(Code::IllegalGeneration), Ok(2)) => Ok(()),
                 other => Err(format!("an earlier generation has committed: {other:?}")),
@@ -347,7 +348,7 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
             }
             for nth in 0..WRITERS {
                 offsets.push(
-                    group::committed(&mut peer, &writer::writer_name(nth))
+                    group::fetch_committed_offset(&mut peer, &writer::writer_name(nth))
                         .await
                         .map_err(describe_error)?,
                 );

@@ -1,7 +1,7 @@
-//! Tests Kafka transactions across forced recoveries. First, a partition is recovered from a
-//! replica that missed a commit. Then the transaction coordinator is recovered from a replica that
-//! missed a whole transaction and a commit. No transaction may stay open, and no reader may skip a
-//! new record.
+//! Tests Kafka transactions when a shard loses its majority and is recovered from one lagging
+//! replica. First, a partition is recovered from a replica that missed a commit. Then the
+//! transaction coordinator is recovered from a replica that missed a whole transaction and a
+//! commit. No transaction may stay open, and no reader may skip a new record.
 
 use std::ops::Range;
 
@@ -28,34 +28,40 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     move_to_data_nodes(stage, stage.world.catalogue().shard_of("default@1"))?;
 
     let producer = operator_call(stage, "begin", async |mut peer| {
-        begin(&mut peer, 1).await.map_err(describe_error)
+        begin_transaction(&mut peer, 1)
+            .await
+            .map_err(describe_error)
     })?;
     let others = stop_one_of(stage, DATA_NODES)?;
     operator_call(stage, "commit", move |mut peer| async move {
-        peer.end(id(), producer, true).await.map_err(describe_error)
+        peer.end(transactional_id(), producer, true)
+            .await
+            .map_err(describe_error)
     })?;
-    write(stage, PLACE, 2)?;
+    write_record(stage, PLACE, 2)?;
     recover_from(stage, &others)?;
     expect_records(stage, 0, &[1])?;
-    write(stage, PLACE, 3)?;
+    write_record(stage, PLACE, 3)?;
     // A reader that saw the lost record resumes at offset 2. It must still receive the newly
     // written record.
     expect_records(stage, 2, &[3])?;
 
-    write(stage, READ_BY_GROUP, 6)?;
-    commit(stage, 0)?;
+    write_record(stage, READ_BY_GROUP, 6)?;
+    commit_offset(stage, 0)?;
     let others = stop_one_of(stage, NODES)?;
-    commit(stage, 1)?;
+    commit_offset(stage, 1)?;
     operator_call(stage, "begin again", async |mut peer| {
-        begin(&mut peer, 4).await.map_err(describe_error)
+        begin_transaction(&mut peer, 4)
+            .await
+            .map_err(describe_error)
     })?;
     recover_from(stage, &others)?;
-    write(stage, PLACE, 5)?;
+    write_record(stage, PLACE, 5)?;
     expect_records(stage, 0, &[1, 3, 5])?;
     check_restored_commit(stage)
 }
 
-fn commit(stage: &mut Stage, offset: i64) -> Outcome {
+fn commit_offset(stage: &mut Stage, offset: i64) -> Outcome {
     operator_call(stage, "commit an offset", move |mut peer| async move {
         Member::non_member()
             .commit(&mut peer, offset)
@@ -67,10 +73,10 @@ fn commit(stage: &mut Stage, offset: i64) -> Outcome {
 /// Checks the consumer group's committed offset, which the recovery has rolled back. It must not be
 /// below the partition's start offset, or a client would skip to the end and miss records.
 fn check_restored_commit(stage: &mut Stage) -> Outcome {
-    write(stage, READ_BY_GROUP, 7)?;
+    write_record(stage, READ_BY_GROUP, 7)?;
     let unread = operator_call(stage, "resume the group", async |mut peer| {
         let start = peer.trim(READ_BY_GROUP, 1).await.map_err(describe_error)?;
-        match group::committed(&mut peer, group::GROUP)
+        match group::fetch_committed_offset(&mut peer, group::GROUP)
             .await
             .map_err(describe_error)?
         {
@@ -101,18 +107,19 @@ fn stop_one_of(stage: &mut Stage, nodes: Range<usize>) -> Outcome<Vec<usize>> {
     Ok(nodes.filter(|node| *node != survivor).collect())
 }
 
-fn id() -> TransactionalId {
+fn transactional_id() -> TransactionalId {
     TransactionalId("writer".into())
 }
 
-async fn begin(peer: &mut Peer, number: u64) -> Result<Producer, Code> {
-    let producer = peer.init(Some(id())).await?;
-    peer.add_partitions(id(), producer, &[PLACE]).await?;
+async fn begin_transaction(peer: &mut Peer, number: u64) -> Result<Producer, Code> {
+    let producer = peer.init(Some(transactional_id())).await?;
+    peer.add_partitions(transactional_id(), producer, &[PLACE])
+        .await?;
     peer.produce(PLACE, producer, 0, number).await?;
     Ok(producer)
 }
 
-fn write(stage: &mut Stage, place: Place, number: u64) -> Outcome {
+fn write_record(stage: &mut Stage, place: Place, number: u64) -> Outcome {
     operator_call(stage, "write a record", move |mut peer| async move {
         let producer = peer.init(None).await.map_err(describe_error)?;
         peer.produce(place, producer, 0, number)

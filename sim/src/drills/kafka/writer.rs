@@ -10,7 +10,7 @@ use kafka_protocol::messages::{AddOffsetsToTxnRequest, TransactionalId, TxnOffse
 use quorate_client::Client;
 use tokio::time::sleep;
 
-use super::group::group;
+use super::group::group_id;
 use super::peer::{Peer, Producer, topic};
 use super::{EVENTS, Fate, History, PLACES, PLAIN};
 use crate::drills::harness::ms;
@@ -122,7 +122,7 @@ impl Writer<'_> {
         if self.history.below(4) == 0 {
             let again = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(self.id())
-                .with_group_id(group(&writer_name(self.nth)));
+                .with_group_id(group_id(&writer_name(self.nth)));
             // This request succeeds only once the previous transaction is resolved in all
             // partitions.
             self.peer
@@ -146,7 +146,7 @@ impl Writer<'_> {
     /// Commits the number as the offset of the writer's group, within the transaction.
     async fn send_offset(&mut self, by: Producer, number: u64) -> Result<(), Code> {
         let id = self.id();
-        let group = group(&writer_name(self.nth));
+        let group = group_id(&writer_name(self.nth));
         let add = AddOffsetsToTxnRequest::default()
             .with_transactional_id(id.clone())
             .with_group_id(group.clone());

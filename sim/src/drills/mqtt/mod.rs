@@ -17,7 +17,7 @@ use quorate_client::{Binding, Client, SubscriptionSettings};
 use quorate_mqtt::{Config, Gateway};
 
 use super::harness::{OPERATOR, Outcome, Stage, ms};
-use super::orders::bodies;
+use super::orders::read_bodies;
 use crate::disk::Loss;
 use crate::world::Seeded;
 use peer::{
@@ -72,7 +72,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         })
     };
     for loss in [Loss::Nothing, Loss::Unsynced, Loss::Torn] {
-        start(stage, &progress);
+        start_gateway_and_clients(stage, &progress);
         advance(stage, 30)?;
         let leader = stage.leader()?;
         stage.world.crash(leader, loss);
@@ -90,7 +90,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             stage.heal()?;
         }
     }
-    start(stage, &progress);
+    start_gateway_and_clients(stage, &progress);
     advance(stage, 0)?;
     // The last connection stays open. Wait long enough to notice if its will is wrongly published.
     stage.wait(ms(WILL_WAIT_MS))?;
@@ -98,7 +98,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     check(stage, &progress)
 }
 
-fn start(stage: &mut Stage, progress: &Rc<Progress>) {
+fn start_gateway_and_clients(stage: &mut Stage, progress: &Rc<Progress>) {
     progress.is_deaf.set(false);
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     let books = Rc::clone(&stage.books);
@@ -127,7 +127,11 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>) {
                     reader.next().await?;
                 }
                 let writer = Peer::open(&gateway, "writer", None).await?;
-                futures::future::try_join(write(writer, &progress), read(reader, &progress)).await
+                futures::future::try_join(
+                    run_writer(writer, &progress),
+                    run_reader(reader, &progress),
+                )
+                .await
             };
             books.broken.replace(work.await.err());
         }
@@ -144,7 +148,7 @@ async fn connect_and_disconnect_cleanly(gateway: &Gateway) -> Outcome {
     Ok(())
 }
 
-async fn write(mut peer: Peer, progress: &Progress) -> Outcome {
+async fn run_writer(mut peer: Peer, progress: &Progress) -> Outcome {
     let publish = |peer: &mut Peer, number: u16| {
         let number = number.to_be_bytes();
         peer.send(
@@ -181,7 +185,7 @@ async fn write(mut peer: Peer, progress: &Progress) -> Outcome {
     }
 }
 
-async fn read(mut peer: Peer, progress: &Progress) -> Outcome {
+async fn run_reader(mut peer: Peer, progress: &Progress) -> Outcome {
     loop {
         let (first, mut body) = peer.next().await?;
         if first == PUBREL {
@@ -201,7 +205,7 @@ async fn read(mut peer: Peer, progress: &Progress) -> Outcome {
 fn check(stage: &mut Stage, progress: &Progress) -> Outcome {
     let mut stored = |queue| {
         let all = stage.operator_call("read a queue", move |client| async move {
-            bodies(&client, queue).await
+            read_bodies(&client, queue).await
         });
         let number = |mut body: bytes::Bytes| body.get_uint(body.len());
         all.map(|all| Vec::from_iter(all.into_iter().map(number)))

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_client::{Client, ClusterLoad, Compression, OnFull, QueueSettings};
 use tokio::time::sleep;
 
-use super::{SLOW, audit, create_namespace, layout, replica, settle};
+use super::{SLOW, audit, await_balanced, create_namespace, layout, replica};
 use crate::drills::harness::{Outcome, Shape, Stage, ms};
 
 /// Each zone has two nodes, so that any node can give up its replicas.
@@ -42,7 +42,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
             })?,
         );
     }
-    settle(stage)?;
+    await_balanced(stage)?;
     let before = shard_placements(stage);
     let is_paused = Rc::new(Cell::new(false));
     for (nth, name) in NAMES.into_iter().enumerate() {

@@ -1,13 +1,14 @@
 //! Tests relays while the links between three partitions' leaders are cut, one at a time.
 //!
-//! Partition 1 sends messages to partition 2, which is full. It then completes a fan-in whose
-//! message also goes to partition 2. Partition 0 must hold the fan-in's message back until the
-//! earlier messages have arrived, without stalling its own publishes.
+//! A transaction in partition 1 publishes messages to partition 2, which is full. The same
+//! transaction completes a fan-in, so partition 0 also publishes a message to partition 2.
+//! Partition 0 must hold that message back until the earlier ones have arrived, without stalling
+//! its own publishes.
 
 use quorate_client::{Client, Error, Message, QueueSpec, Reason};
 
 use super::catalogue::set_balancing_paused;
-use super::{SLOW, audit, create_admin, ignore_reason, replica, set_partitioned, settle};
+use super::{SLOW, audit, await_balanced, create_admin, ignore_reason, replica, set_partitioned};
 use crate::drills::harness::{NODES, Outcome, Shape, Stage, ms};
 
 pub(in crate::drills) const SHAPE: Shape = Shape {
@@ -30,7 +31,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
             .create_from(QUEUE, &spec)
             .await
     })?;
-    settle(stage)?;
+    await_balanced(stage)?;
     set_balancing_paused(stage, true)?;
     // Each partition has its own shard, led by the node with the shard's number.
     for node in NODES {
@@ -68,8 +69,8 @@ async fn publish_and_receive(client: Client, fan_in: String) -> Result<Vec<u32>,
     let step = (0..EARLIER).fold(client.partition(1).transaction(), |step, value| {
         step.publish(&queue, message(value))
     });
-    // The commit blocks until it times out. The timeout is longer than the time for which partition
-    // 0 waits for an unreachable source partition.
+    // The commit blocks until it times out. The drill thereby waits longer than partition 0 does
+    // for an unreachable source partition.
     let step = step.fan_in(&fan_in, (0, 1), &queue, message(EARLIER));
     ignore_reason(Reason::InTransit, step.commit().await)?;
     let other = client.with_timeout(ms(4000)).partition(0).transaction();

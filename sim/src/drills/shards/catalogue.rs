@@ -10,8 +10,8 @@ use quorate_client::{Error, Grant, NewUser, Reason};
 use quorate_machine::Versions;
 
 use super::{
-    SLOW, add_tenant, audit, create_admin, create_namespace, hosts, ignore_reason, layout, replica,
-    set_partitioned, settle, work,
+    SLOW, add_tenant, audit, await_balanced, await_orders, create_admin, create_namespace, hosts,
+    ignore_reason, layout, replica, set_partitioned,
 };
 use crate::disk::Loss;
 use crate::drills::harness::{LOAD, OPERATOR, Outcome, Shape, Stage, ms};
@@ -54,7 +54,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         })?;
     }
     set_balancing_paused(stage, false)?;
-    settle(stage)?;
+    await_balanced(stage)?;
     check_zones(stage)?;
     lose_a_zone(stage)?;
     audit(stage)
@@ -103,14 +103,14 @@ pub(in crate::drills) fn move_to_data_nodes(stage: &mut Stage, shard: u32) -> Ou
             return Ok(());
         };
         start_move(stage, shard, *from, to)?;
-        settle(stage)?;
+        await_balanced(stage)?;
     }
 }
 
 fn wipe_first_host_of_shard(stage: &mut Stage, shard: u32) -> Outcome {
     stage.lose_disk(hosts(stage, shard)[0]);
     stage.wait(ms(1000))?;
-    settle(stage)
+    await_balanced(stage)
 }
 
 /// Moves a replica to a node that is down. The old node must keep its replica and its vote until
@@ -126,7 +126,7 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
     start_move(stage, shard, now[0], to)?;
     stage.wait(ms(4000))?;
     stage.kept_down.clear();
-    settle(stage)
+    await_balanced(stage)
 }
 
 /// Checks that a namespace exists once its creation is confirmed, even if its shard is slow to copy
@@ -245,7 +245,7 @@ fn check_leader_with_stale_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
         .or_else(|e| ignore_reason(Reason::ShardsLagging, Err::<(), Error>(e)))
     })?;
     lead(stage, 5)?;
-    work(stage)?;
+    await_orders(stage)?;
     set_partitioned(stage, &MEMBERS, &[5], false);
     Ok(())
 }
@@ -258,10 +258,10 @@ fn serve_without_shard_0(stage: &mut Stage) -> Outcome {
     }
     // Restart the client, so that it must find the shard and authenticate while shard 0 is down.
     stage.world.start_client(LOAD);
-    work(stage)?;
-    work(stage)?;
+    await_orders(stage)?;
+    await_orders(stage)?;
     stage.kept_down.clear();
-    settle(stage)
+    await_balanced(stage)
 }
 
 fn upgrade(stage: &mut Stage) -> Outcome {
@@ -269,7 +269,7 @@ fn upgrade(stage: &mut Stage) -> Outcome {
     for node in MEMBERS.into_iter().chain(DATA_NODES) {
         stage.world.nodes[node].install(NEXT);
         stage.stop(node)?;
-        settle(stage)?;
+        await_balanced(stage)?;
         let is_raised = stage.operator_call("finalize", async |client| {
             match client.cluster().raise_version(Some(NEXT.writes)).await {
                 Err(error) if error.reason() == Some(&Reason::VersionNotRead) => Ok(false),
@@ -298,8 +298,8 @@ fn lose_a_zone(stage: &mut Stage) -> Outcome {
         stage.kept_down.insert(node);
         stage.world.crash(node, Loss::Unsynced);
     }
-    work(stage)?;
-    work(stage)?;
+    await_orders(stage)?;
+    await_orders(stage)?;
     stage.kept_down.clear();
     Ok(())
 }

@@ -5,7 +5,8 @@ use quorate_client::{Error, Reason};
 use quorate_machine::Versions;
 
 use super::{
-    Invariants, SLOW, Tenant, add_tenant, audit, create_admin, hosts, layout, settle, work,
+    Invariants, SLOW, Tenant, add_tenant, audit, await_balanced, await_orders, create_admin, hosts,
+    layout,
 };
 use crate::drills::harness::{Outcome, Shape, Stage, ms};
 use crate::drills::orders::OrderLedger;
@@ -23,7 +24,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     create_admin(stage)?;
     add_tenant(stage)?;
     add_tenant(stage)?;
-    settle(stage)?;
+    await_balanced(stage)?;
     // Lose two of a data shard's three nodes. Other shards on those nodes may lose their majority
     // too.
     let mut lost = hosts(stage, stage.tenants[0].shard);
@@ -35,9 +36,9 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         &Vec::from_iter((0..3).filter(|node| *node != survivor)),
     )?;
     add_tenant(stage)?;
-    settle(stage)?;
+    await_balanced(stage)?;
     let backup = back_up(stage)?;
-    work(stage)?;
+    await_orders(stage)?;
     restore_all(stage, &backup)?;
     audit(stage)
 }
@@ -86,10 +87,10 @@ pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outc
         })?;
     }
     all.iter().for_each(|books| books.is_closed.set(false));
-    work(stage)?;
+    await_orders(stage)?;
     stage.kept_down.clear();
     stage.wait(ms(1000))?;
-    settle(stage)?;
+    await_balanced(stage)?;
     stage.invariants = Some(Invariants::default());
     Ok(())
 }

@@ -5,7 +5,7 @@ use quorate_client::{Error, Message, QueueSettings, Start, SubscriptionSettings}
 
 use super::catalogue::{move_to_data_nodes, set_balancing_paused};
 use super::loss::recover_from;
-use super::{SLOW, audit, create_admin, layout, settle};
+use super::{SLOW, audit, await_balanced, create_admin, layout};
 use crate::disk::Loss;
 use crate::drills::harness::{Outcome, Stage, ms};
 
@@ -24,7 +24,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
             .create_partitioned(QUEUE, 2, 0, sub, queue)
             .await
     })?;
-    settle(stage)?;
+    await_balanced(stage)?;
     set_balancing_paused(stage, true)?;
     let shard = layout(stage)
         .shards

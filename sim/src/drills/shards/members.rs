@@ -4,7 +4,7 @@
 use quorate_machine::Versions;
 
 use super::catalogue::set_balancing_paused;
-use super::{add_tenant, audit, layout, replica, settle, work};
+use super::{add_tenant, audit, await_balanced, await_orders, layout, replica};
 use crate::disk::Loss;
 use crate::drills::harness::{Outcome, Shape, Stage};
 
@@ -25,7 +25,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         replace_a_member(stage)?;
     }
     set_balancing_paused(stage, true)?;
-    settle(stage)?;
+    await_balanced(stage)?;
     let before = data_replicas(stage);
     for count in [5, 3] {
         fail_power_somewhere(stage);
@@ -34,7 +34,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         })?;
         await_voters(stage, count as usize)?;
     }
-    settle(stage)?;
+    await_balanced(stage)?;
     let after = data_replicas(stage);
     if before != after {
         return Err(format!("replicas were lost: {before:?} became {after:?}"));
@@ -49,7 +49,7 @@ fn check_member_without_kafka_stops_leading(stage: &mut Stage) -> Outcome {
     for node in (0..ALL).filter(|node| *node != lacking) {
         restart_with_kafka(stage, node);
     }
-    settle(stage)?;
+    await_balanced(stage)?;
     stage.operator_call_for(lacking, "transfer leadership", async |client, name| {
         client.cluster().transfer_leader(Some(&name)).await
     })?;
@@ -75,10 +75,10 @@ fn replace_a_member(stage: &mut Stage) -> Outcome {
     })?;
     fail_power_somewhere(stage);
     await_voters(stage, 3)?;
-    work(stage)?;
+    await_orders(stage)?;
     stage.kept_down.clear();
     await_voters(stage, 3)?;
-    settle(stage)
+    await_balanced(stage)
 }
 
 fn fail_power_somewhere(stage: &mut Stage) {

@@ -86,7 +86,7 @@ fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
         create_namespace(&client, name).await
     })?;
     stage.operator_call("create its queues", move |client| {
-        orders::open(client.in_namespace(name))
+        orders::create_queues(client.in_namespace(name))
     })?;
     let tenant = Tenant {
         name,
@@ -100,7 +100,7 @@ fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
 }
 
 /// Waits until the workload in each namespace has processed three more orders.
-fn work(stage: &mut Stage) -> Outcome {
+fn await_orders(stage: &mut Stage) -> Outcome {
     for Tenant { name, books, .. } in stage.tenants.clone() {
         let goal = books.published.get() + 3;
         stage.until(&format!("{name} goes on"), |_| books.settled.get() >= goal)?;
@@ -172,7 +172,7 @@ fn has_converged(stage: &Stage) -> bool {
 }
 
 /// Waits until all shards have their assigned members and the planner has nothing left to do.
-pub(super) fn settle(stage: &mut Stage) -> Outcome {
+pub(super) fn await_balanced(stage: &mut Stage) -> Outcome {
     stage
         .world
         .nodes
@@ -190,12 +190,12 @@ pub(super) fn settle(stage: &mut Stage) -> Outcome {
     stage
         .until("the memberships match the catalogue", has_converged)
         .map_err(|why| format!("{why}; {:?}", layout(stage)))?;
-    work(stage)
+    await_orders(stage)
 }
 
 /// Ends a drill: no order is missing, and all replicas of each shard are equal and undamaged.
 pub(super) fn audit(stage: &mut Stage) -> Outcome {
-    settle(stage)?;
+    await_balanced(stage)?;
     for Tenant { name, books, .. } in stage.tenants.clone() {
         books.is_closed.set(true);
         stage.operator_call("verify the order counts", move |client| {

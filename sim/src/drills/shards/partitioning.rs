@@ -7,7 +7,7 @@ use std::rc::Rc;
 use quorate_client::{Client, DeliveryOrder, Message, SubscriptionSettings};
 use tokio::time::sleep;
 
-use super::{SLOW, audit, settle};
+use super::{SLOW, audit, await_balanced};
 use crate::disk::Loss;
 use crate::drills::harness::{Outcome, Stage, ms};
 
@@ -91,10 +91,11 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     audit(stage)
 }
 
-/// Checks that a new leader waits before it partitions a queue. Other partitions may recently have
-/// published to the queue, and only the former leader would know that.
+/// Checks that a new leader waits before it partitions a queue. It must wait because other
+/// partitions may recently have published to the queue, and only the former leader would know of
+/// those publishes.
 fn partition_after_a_leader_change(stage: &mut Stage) -> Outcome {
-    settle(stage)?;
+    await_balanced(stage)?;
     stage.operator_call("create another queue", async |client| {
         let by_key = SubscriptionSettings {
             order: DeliveryOrder::Key,

@@ -1,6 +1,6 @@
-//! Tests shard splits under load: while nodes lose power, with a cancellation, and with relays
-//! between partitions. Ordinary simulation runs also split shards, and check the moved rows against
-//! the reference model.
+//! Tests shard splits under load. The splits run while nodes lose power, and while messages are
+//! relayed between partitions. One split is cancelled. Ordinary simulation runs also split shards,
+//! and check the moved rows against the reference model.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -10,7 +10,9 @@ use quorate_machine::Versions;
 use quorate_machine::command::SplitState;
 use quorate_machine::{read, split};
 
-use super::{SLOW, Tenant, add_tenant, audit, hosts, layout, replica, settle, work};
+use super::{
+    SLOW, Tenant, add_tenant, audit, await_balanced, await_orders, hosts, layout, replica,
+};
 use crate::drills::harness::{Outcome, Shape, Stage, ms};
 
 pub(in crate::drills) const SHAPE: Shape = Shape {
@@ -25,7 +27,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
     let Tenant { name, shard, .. } = add_tenant(stage)?;
     let relayed = start_relaying(stage)?;
-    settle(stage)?;
+    await_balanced(stage)?;
 
     start_and_cancel_split(stage, name)?;
     let shard = cancel_split_late(stage, name)?.unwrap_or(shard);
@@ -78,7 +80,7 @@ fn start_and_cancel_split(stage: &mut Stage, name: &'static str) -> Outcome {
     stage.until("the target's replicas are deleted", |stage| {
         (0..stage.world.nodes.len()).all(|node| replica(stage, node, target).is_none())
     })?;
-    work(stage)
+    await_orders(stage)
 }
 
 /// Cancels a shard split at about the time when the source hands over the namespace. Returns the
@@ -100,8 +102,8 @@ fn cancel_split_late(stage: &mut Stage, name: &'static str) -> Outcome<Option<u3
     if layout(stage).shard(target).is_some() != has_moved {
         return Err(format!("the outcome is not that of {:?}", layout(stage)));
     }
-    settle(stage)?;
-    work(stage)?;
+    await_balanced(stage)?;
+    await_orders(stage)?;
     Ok(has_moved.then_some(target))
 }
 
@@ -128,9 +130,9 @@ fn split_until_done(
         if !has_faults || attempts > 3 {
             return Err(format!("the split has failed: {:?}", layout(stage).split));
         }
-        settle(stage)?;
+        await_balanced(stage)?;
     };
-    settle(stage)?;
+    await_balanced(stage)?;
     let is_only_in_target = |stage: &Stage| {
         let has_rows = |node, id| {
             let shard = replica(stage, node, id)?;
@@ -144,7 +146,7 @@ fn split_until_done(
                 .all(|node| has_rows(node, target) == Some(true))
     };
     stage.until("the source is swept", is_only_in_target)?;
-    work(stage)?;
+    await_orders(stage)?;
     Ok(target)
 }
 
@@ -216,7 +218,7 @@ async fn send_next(client: &Client) -> Result<u32, Error> {
 
 fn check_relayed(stage: &mut Stage, count: u32) -> Outcome {
     let bodies = stage.operator_call("read the relayed messages", async |client| {
-        crate::drills::orders::bodies(&client.partition(2), QUEUE).await
+        crate::drills::orders::read_bodies(&client.partition(2), QUEUE).await
     })?;
     let expected = (0..bodies.len().max(count as usize)).map(|number| number.to_string());
     match expected.eq(bodies.iter().map(|body| String::from_utf8_lossy(body))) {

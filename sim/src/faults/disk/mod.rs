@@ -73,7 +73,7 @@ fn victim_paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) 
 /// or all of any other file.
 fn corruptible_ranges(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
     if path.extension().is_some_and(|e| e == "mdb") {
-        return pages::values(file);
+        return pages::value_ranges(file);
     }
     if path.parent().is_some_and(|dir| dir.ends_with("log")) {
         return batch_ranges(file);
@@ -83,9 +83,9 @@ fn corruptible_ranges(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
         .collect()
 }
 
-/// The byte ranges of a log segment's batches, except the last batch. Damage to the last batch
-/// would look like a torn write. It would also be unrealistic, because a drive does not lose what
-/// it has just written synchronously.
+/// The byte ranges of a log segment's batches, except the last batch. A node would mistake damage
+/// to the last batch for a torn write. Such damage would also be unrealistic, because a drive does
+/// not lose what it has just written synchronously.
 fn batch_ranges(file: &[u8]) -> Vec<Range<usize>> {
     let u32_at = |at: usize| {
         file.get(at..at + 4)

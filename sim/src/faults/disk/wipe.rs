@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::FaultContext;
 use crate::disk::{Image, Loss};
 use crate::faults::Injector;
-use crate::faults::network::{cut, heal_links};
+use crate::faults::network::{cut_links, heal_links};
 
 /// Replacement of a node's disk with an empty one.
 pub(in crate::faults) struct Lost {
@@ -70,7 +70,7 @@ impl Injector for Lost {
             self.cuts
                 .extend(rest.flat_map(|node| [(node, *late), (*late, node)]));
         }
-        cut(site, &self.cuts);
+        cut_links(site, &self.cuts);
         let name = |node: &usize| site.world.nodes[*node].name();
         let late: Vec<_> = others.iter().map(name).collect();
         let down: Vec<_> = self.down.iter().map(name).collect();

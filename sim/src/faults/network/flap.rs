@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::shape::cuts;
-use super::{FaultContext, cut, heal_links};
+use super::shape::choose_cuts;
+use super::{FaultContext, cut_links, heal_links};
 use crate::faults::Injector;
 use crate::plan::Shape;
 
@@ -38,8 +38,8 @@ impl Injector for Flap {
         }
         self.next = site.elapsed() + self.every;
         if self.cuts.is_empty() {
-            (self.cuts, _) = cuts(&self.shape, site);
-            cut(site, &self.cuts);
+            (self.cuts, _) = choose_cuts(&self.shape, site);
+            cut_links(site, &self.cuts);
         } else {
             heal_links(site, &std::mem::take(&mut self.cuts));
         }

@@ -33,7 +33,7 @@ fn links_of_host(site: &FaultContext<'_>, host: usize) -> Vec<(usize, usize)> {
         .collect()
 }
 
-pub(super) fn cut(site: &mut FaultContext<'_>, cuts: &[(usize, usize)]) {
+pub(super) fn cut_links(site: &mut FaultContext<'_>, cuts: &[(usize, usize)]) {
     for (from, to) in cuts {
         site.world.net.cut(&mut site.world.sim, *from, *to);
     }

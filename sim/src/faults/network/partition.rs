@@ -1,7 +1,7 @@
 //! Partitions the network by cutting links between hosts.
 
-use super::shape::cuts;
-use super::{FaultContext, cut, heal_links};
+use super::shape::choose_cuts;
+use super::{FaultContext, cut_links, heal_links};
 use crate::faults::Injector;
 use crate::plan::Shape;
 
@@ -23,8 +23,8 @@ impl Partition {
 impl Injector for Partition {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         let description;
-        (self.cuts, description) = cuts(&self.shape, site);
-        cut(site, &self.cuts);
+        (self.cuts, description) = choose_cuts(&self.shape, site);
+        cut_links(site, &self.cuts);
         description
     }
 

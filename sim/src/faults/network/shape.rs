@@ -27,7 +27,7 @@ pub(super) fn ring_cuts(nodes: usize) -> Cuts {
 }
 
 /// Returns the directed links to cut, and a description.
-pub(super) fn cuts(shape: &Shape, site: &mut FaultContext<'_>) -> (Cuts, String) {
+pub(super) fn choose_cuts(shape: &Shape, site: &mut FaultContext<'_>) -> (Cuts, String) {
     let nodes = site.world.net.nodes();
     let hosts = site.world.net.hosts();
     let mut who = None;

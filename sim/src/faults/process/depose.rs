@@ -7,7 +7,7 @@
 use super::FaultContext;
 use crate::disk::Loss;
 use crate::faults::Injector;
-use crate::faults::network::{cut, heal_links};
+use crate::faults::network::{cut_links, heal_links};
 use crate::plan::Target;
 
 /// Replacement of a leader that clients can still reach.
@@ -41,7 +41,7 @@ impl Injector for Depose {
             .iter()
             .flat_map(|node| [(leader, *node), (*node, leader)])
             .collect();
-        cut(site, &self.cuts);
+        cut_links(site, &self.cuts);
         self.set_links_rejected(site, true);
         for node in others {
             site.ledger.keep_down(node);

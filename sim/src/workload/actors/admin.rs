@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::next;
+use super::next_delivery;
 use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::context::Cx;
@@ -90,7 +90,7 @@ async fn use_scratch_queue(cx: &Cx, rng: &mut Rng, name: &str) {
     let Ok(open) = open_producer::call(cx, name, &plan).await else {
         return;
     };
-    send(cx, rng, &open, &plan).await;
+    publish_burst(cx, rng, &open, &plan).await;
     let mut consumer = match rng.percent(60) {
         true => attach::call(cx, name, 4, 2000).await.ok(),
         false => None,
@@ -103,7 +103,7 @@ async fn use_scratch_queue(cx: &Cx, rng: &mut Rng, name: &str) {
         let _ = simple::delete_queue(cx, name).await; // the history records the result
     }
     if rng.percent(60) {
-        send(cx, rng, &open, &plan).await;
+        publish_burst(cx, rng, &open, &plan).await;
     }
     if let Some(mut consumer) = consumer {
         if in_order {
@@ -118,7 +118,7 @@ async fn use_scratch_queue(cx: &Cx, rng: &mut Rng, name: &str) {
     }
 }
 
-async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
+async fn publish_burst(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
     let outbox: Rc<RefCell<Outbox>> = Rc::default(); // these messages are never resent
     for _ in 0..rng.between(plan.burst.0, plan.burst.1) {
         let sent_message = publish::sample(cx, rng, plan.bytes);
@@ -135,7 +135,7 @@ async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
 /// then stop consuming, because the queue may be totally ordered.
 async fn consume_and_ack(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
     for _ in 0..rng.between(1, 4) {
-        let Ok(delivery) = next(cx, name, consumer, WAIT).await else {
+        let Ok(delivery) = next_delivery(cx, name, consumer, WAIT).await else {
             return true;
         };
         if rng.percent(20) || ack::call(cx, name, delivery).await != Answer::Done {

@@ -217,9 +217,9 @@ fn bind_to_random_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     }
 }
 
-/// Raises a queue's partition count to the namespace's count, and never to a lower one. Only queues
-/// with one particular partition count may use local KV keys. Repeating this call with a lower
-/// count would give that right to this queue, and take it from the workflow queues.
+/// Raises a queue's partition count to the namespace's count. A lower count would be unsafe. In a
+/// namespace, only the queues with one partition count may use partition-local KV keys. Repeating
+/// this call would move that right to the lower count, so the workflow queues would lose it.
 async fn raise_partitions(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.management_call(

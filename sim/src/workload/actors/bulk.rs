@@ -1,8 +1,8 @@
 //! A simulated client that stresses the server's limits on memory and on work per log entry.
 //!
-//! It sends large concurrent requests to a dedicated queue, and makes many messages become due,
-//! expire, or get redriven, purged, skipped or deleted at once. The results are checked by
-//! replaying the Raft log.
+//! It sends large concurrent requests to a dedicated queue. It also makes many messages change
+//! state at once: they become due, expire, or are redriven, purged, skipped or deleted. The results
+//! are checked by replaying the Raft log.
 
 use std::time::{Duration, UNIX_EPOCH};
 

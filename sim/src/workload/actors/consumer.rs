@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::consumer_batch::BatchProcessor;
-use super::{NoDelivery, next, take_buffered_deliveries};
+use super::{NoDelivery, next_delivery, take_buffered_deliveries};
 use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::context::{Cx, STOP_CHECK_INTERVAL};
@@ -66,7 +66,7 @@ async fn run_session(
     let mut stay = rng.between(plan.stay.0, plan.stay.1);
     let mut kept = Vec::new();
     while stay > 0 && !cx.is_stopping() {
-        let mut hand = match next(cx, &queue.name, consumer, STOP_CHECK_INTERVAL).await {
+        let mut hand = match next_delivery(cx, &queue.name, consumer, STOP_CHECK_INTERVAL).await {
             Ok(delivery) => vec![delivery],
             Err(NoDelivery::Nothing) => {
                 cx.think(rng, (0, 0)).await;
@@ -91,7 +91,7 @@ async fn run_session(
             consumer,
             kept: &mut kept,
         };
-        if !processor.work(hand).await {
+        if !processor.process_batch(hand).await {
             return SessionEnd::AtOnce;
         }
         if rng.percent(plan.credit_percent) {

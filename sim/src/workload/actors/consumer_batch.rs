@@ -46,7 +46,7 @@ pub(super) struct BatchProcessor<'a> {
 impl BatchProcessor<'_> {
     /// Processes a batch. Returns `false` if the session must be abandoned to preserve the queue's
     /// order.
-    pub(super) async fn work(&mut self, mut hand: Vec<Delivery>) -> bool {
+    pub(super) async fn process_batch(&mut self, mut hand: Vec<Delivery>) -> bool {
         if self.queue.total {
             return match self.rng.below(2) {
                 0 => self.settle_in_order(hand).await,

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use quorate_client::{MessageState, Peek, Selector};
 
 use super::all_features::is_model_queue;
-use super::{NoDelivery, next, take_buffered_deliveries};
+use super::{NoDelivery, next_delivery, take_buffered_deliveries};
 use crate::workload::context::Cx;
 use crate::workload::flows;
 use crate::workload::operations::{ack, attach, peek, simple, unpark};
@@ -70,7 +70,7 @@ async fn drain_queue(cx: &Cx, queue: &str) {
         return;
     };
     loop {
-        match next(cx, queue, &mut consumer, WAIT).await {
+        match next_delivery(cx, queue, &mut consumer, WAIT).await {
             Ok(delivery) => {
                 let mut hand = vec![delivery];
                 take_buffered_deliveries(cx, queue, &mut consumer, &mut hand, BATCH_MAX);

@@ -65,7 +65,7 @@ enum NoDelivery {
 }
 
 /// Waits for a delivery, and records it in the history before returning it.
-async fn next(
+async fn next_delivery(
     cx: &Cx,
     queue: &str,
     consumer: &mut Consumer,
@@ -98,7 +98,7 @@ fn take_buffered_deliveries(
 }
 
 fn record_delivery(cx: &Cx, queue: &str, delivery: &Delivery) {
-    let (body, bytes) = body::check(queue, &delivery.value, &delivery.meta);
+    let (body, bytes) = body::parse_and_verify(queue, &delivery.value, &delivery.meta);
     cx.record_event(What::Delivered {
         queue: queue.to_owned(),
         position: delivery.position,

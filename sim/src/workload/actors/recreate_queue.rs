@@ -1,12 +1,12 @@
-//! A simulated client that deletes and recreates queues. Meanwhile, clients publish to those queues
-//! and acknowledge messages delivered before the deletion, directly or in transactions. All calls
-//! are recorded for checking.
+//! A simulated client that deletes and recreates queues. Meanwhile, clients publish to those
+//! queues, and acknowledge messages that were delivered before the deletion. They do both directly
+//! and in transactions. All calls are recorded for checking.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{NoDelivery, next, take_buffered_deliveries};
+use super::{NoDelivery, next_delivery, take_buffered_deliveries};
 use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::context::Cx;
@@ -143,7 +143,7 @@ async fn consume_some(
         return;
     };
     let queue = *queue;
-    let mut got = match next(cx, queue, consumer, WAIT).await {
+    let mut got = match next_delivery(cx, queue, consumer, WAIT).await {
         Ok(delivery) => vec![delivery],
         Err(NoDelivery::Nothing) => Vec::new(),
         Err(NoDelivery::Over) => {

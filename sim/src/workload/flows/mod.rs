@@ -1,5 +1,6 @@
-//! Workflows as applications write them, with workers, fan-ins and events. Some steps publish under
-//! another key than they received, and some publishes are relayed from another partition.
+//! Simulates application workflows that are built from workers, fan-ins and events. Some workers
+//! publish under a different key from that of the message they handle, and some publishes are
+//! relayed from another partition.
 //!
 //! `submit` starts items of work, `serve` runs the workers and consumers, and `book` checks that
 //! each item finishes exactly once. The queues are partitioned if the layout has partitions.
@@ -91,8 +92,9 @@ fn subscription_settings(order: DeliveryOrder) -> SubscriptionSettings {
     }
 }
 
-/// Creates all workflow queues except the ledger queue. The order of creation matters: a queue may
-/// use local KV keys only if it has the same partition count as the first queue.
+/// Creates all workflow queues except the ledger queue. The order matters: a queue may use
+/// partition-local KV keys only if it has the same partition count as the namespace's first
+/// partitioned queue.
 pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
     let queues = client.queues();
     for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {

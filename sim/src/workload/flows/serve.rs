@@ -90,7 +90,7 @@ fn handle(job: &Job<Note>, book: &Book) -> Transaction {
             };
             step.publish(
                 &job.client().queue::<Note>(LEDGER),
-                Message::new(note).key(submit::key(key)),
+                Message::new(note).key(submit::key_name(key)),
             )
         }
         Kind::FanIn { children } => {

@@ -19,7 +19,7 @@ const ENTRY_EVERY_MS: (u64, u64) = (200, 800);
 const KEYS: u64 = 16;
 const JOURNAL_KEYS: u64 = 6;
 
-pub(super) fn key(number: u64) -> String {
+pub(super) fn key_name(number: u64) -> String {
     format!("k{number}")
 }
 
@@ -63,7 +63,10 @@ impl Submitter {
     }
 
     fn ledger_partition_of(&self, number: u64) -> u32 {
-        partition_of(key(number).as_bytes(), self.book.open().ledger_partitions)
+        partition_of(
+            key_name(number).as_bytes(),
+            self.book.open().ledger_partitions,
+        )
     }
 
     async fn submit_random_item(self, mut rng: Rng) {
@@ -83,7 +86,7 @@ impl Submitter {
             .book
             .open()
             .begin(Kind::Transfer { key: number }, route);
-        let message = Message::new(Note::of(item)).key(number.map(key).unwrap_or_default());
+        let message = Message::new(Note::of(item)).key(number.map(key_name).unwrap_or_default());
         let client = self.client_for_partition(source);
         let result = client
             .transaction()
@@ -94,7 +97,7 @@ impl Submitter {
     }
 
     async fn submit_order(&self, rng: &mut Rng) {
-        let input = key(rng.below(KEYS));
+        let input = key_name(rng.below(KEYS));
         let output = rng.below(KEYS);
         let source = partition_of(input.as_bytes(), self.partitions);
         let target = self.ledger_partition_of(output);
@@ -185,12 +188,12 @@ impl Submitter {
     }
 
     fn new_journal_message(&self, source: Option<u32>, number: u64) -> Message<Note> {
-        let target = partition_of(key(number).as_bytes(), self.partitions);
+        let target = partition_of(key_name(number).as_bytes(), self.partitions);
         let item = self.book.open().begin(
             Kind::Entry { key: number },
             Some([source.unwrap_or(target), target]),
         );
-        Message::new(Note::of(item)).key(key(number))
+        Message::new(Note::of(item)).key(key_name(number))
     }
 
     async fn transact(&self, rng: &mut Rng, number: u64) {
@@ -202,7 +205,9 @@ impl Submitter {
             0 => client.transaction().route(message.subject(SUBJECT)),
             1 => {
                 let body = serde_json::to_vec(&message.value).expect("a note is JSON");
-                let raw = Message::new(body.into()).key(key(number)).subject(JOURNAL);
+                let raw = Message::new(body.into())
+                    .key(key_name(number))
+                    .subject(JOURNAL);
                 client
                     .transaction()
                     .publish_via("", raw, "application/json")

@@ -220,7 +220,7 @@ fn first_word(text: &str) -> String {
         .collect()
 }
 
-fn rpcs(proto: &str) -> Vec<String> {
+fn parse_rpc_names(proto: &str) -> Vec<String> {
     let lines = proto
         .lines()
         .filter_map(|line| line.trim().strip_prefix("rpc "));
@@ -230,7 +230,7 @@ fn rpcs(proto: &str) -> Vec<String> {
 }
 
 /// The variants of one of the state machine's enums, which must be written one per line.
-fn variants(source: &str, of: &str) -> Vec<String> {
+fn parse_variant_names(source: &str, of: &str) -> Vec<String> {
     let (_, rest) = source
         .split_once(&format!("pub enum {of} {{"))
         .expect("the enum is there");
@@ -249,13 +249,13 @@ fn all_rpcs_and_commands() -> BTreeSet<String> {
         let text = std::fs::read_to_string(path_in_crate(&format!(
             "../proto/proto/quorate/v1/{proto}.proto"
         )));
-        offered.extend(rpcs(&text.unwrap()));
+        offered.extend(parse_rpc_names(&text.unwrap()));
     }
     let machine = |file| {
         std::fs::read_to_string(path_in_crate("../node/machine/src/command").join(file)).unwrap()
     };
     offered.extend(Op::ALL.iter().map(|(_, name)| format!("Op::{name}")));
-    offered.extend(variants(&machine("consumer.rs"), "Outcome"));
+    offered.extend(parse_variant_names(&machine("consumer.rs"), "Outcome"));
     offered
 }
 
@@ -288,9 +288,9 @@ fn every_operation_has_a_workload() {
 #[test]
 fn source_scanner_extracts_rpc_and_operation_names() {
     assert_eq!(
-        rpcs("service S {\n  // rpc.\n  rpc Move(A) returns (B);\n}"),
+        parse_rpc_names("service S {\n  // rpc.\n  rpc Move(A) returns (B);\n}"),
         ["rpc Move"]
     );
     let source = "pub enum Op {\n    /// Parks.\n    #[prost(message)]\n    Park(Park),\n    Tick(Tick),\n}\n";
-    assert_eq!(variants(source, "Op"), ["Op::Park", "Op::Tick"]);
+    assert_eq!(parse_variant_names(source, "Op"), ["Op::Park", "Op::Tick"]);
 }

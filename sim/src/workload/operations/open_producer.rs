@@ -25,7 +25,7 @@ pub(crate) async fn call(cx: &Cx, queue: &str, plan: &ProducerPlan) -> Result<Op
             builder = builder.session(name);
             name.clone()
         }
-        None => cx.random.session(),
+        None => cx.random.predict_session_name(),
     };
     let call = Call::OpenProducer {
         session: session.clone(),

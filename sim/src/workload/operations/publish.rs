@@ -42,15 +42,16 @@ pub(crate) async fn call(
     let pending = match cx.with_hang_timeout(open.producer.send(message)).await {
         Ok(pending) => pending,
         Err(answer) => {
-            // The producer had already failed, so this message was never sent. Record a rejection
-            // as `NotDone`, because the rejection concerns that earlier failure.
+            // The producer had already failed, so this message was never sent. If the error is a
+            // rejection, it belongs to that earlier failure, so record this call as `NotDone`
+            // instead.
             let answer = match answer {
                 Answer::Refused(reason) => Answer::NotDone(reason),
                 other => other,
             };
             outbox
                 .borrow_mut()
-                .record_response(place, body, fate(&answer));
+                .record_response(place, body, classify_answer(&answer));
             cx.complete(op, answer.clone());
             return Err(answer);
         }
@@ -67,13 +68,13 @@ pub(crate) async fn call(
         };
         outbox
             .borrow_mut()
-            .record_response(place, body, fate(&answer));
+            .record_response(place, body, classify_answer(&answer));
         cx.complete(op, answer);
     });
     Ok(())
 }
 
-fn fate(answer: &Answer) -> Fate {
+fn classify_answer(answer: &Answer) -> Fate {
     match answer {
         Answer::Receipt { .. } => Fate::Stored,
         Answer::Refused(_) | Answer::NotDone(_) => Fate::Out,

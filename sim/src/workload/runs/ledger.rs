@@ -76,7 +76,7 @@ impl Record {
     }
 
     /// Describes what has yet to happen for this workflow run, if anything.
-    fn missing(&self, run: usize) -> Option<Finding> {
+    fn describe_pending(&self, run: usize) -> Option<Finding> {
         if !self.is_finished {
             return Some(("run-lost", "never ends".into()));
         }
@@ -346,15 +346,15 @@ impl Ledger {
     }
 
     /// Describes what has yet to happen for each workflow run that began before the time `before`.
-    fn missing(&self, before: Duration) -> impl Iterator<Item = (usize, Option<Finding>)> {
+    fn pending_by_run(&self, before: Duration) -> impl Iterator<Item = (usize, Option<Finding>)> {
         let all = self.runs.iter().enumerate();
         let due = all.filter(move |(_, record)| record.began < before && record.must_finish());
-        due.map(|(run, record)| (run, record.missing(run)))
+        due.map(|(run, record)| (run, record.describe_pending(run)))
     }
 
     /// How many workflow runs that began before `before` are complete.
     pub(crate) fn finished_count(&self, before: Duration) -> usize {
-        self.missing(before)
+        self.pending_by_run(before)
             .filter(|(_, missing)| missing.is_none())
             .count()
     }
@@ -362,7 +362,7 @@ impl Ledger {
     /// Reports the first incomplete workflow run that began before `before`.
     pub(crate) fn unfinished_violation(&self, before: Duration) -> Option<Violation> {
         let (run, (check, what)) = self
-            .missing(before)
+            .pending_by_run(before)
             .find_map(|(run, missing)| Some((run, missing?)))?;
         Some(self.violation(check, run, what))
     }

@@ -1,4 +1,4 @@
-//! Durable workflow runs, on real workers.
+//! Tests durable workflows by running them on the client library's real workers.
 //!
 //! `script` draws what a run does and executes it, `submit` starts, signals and cancels runs, and
 //! `ledger` checks what became of them.

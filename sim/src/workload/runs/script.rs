@@ -46,8 +46,8 @@ pub(super) enum Action {
         sleep_ms: u64,
     },
     /// Tests a race that ends in a tie. The run waits for one event, and then races a second event
-    /// against a sleep. The sleep ends at the first event's timestamp, which the second event may
-    /// share.
+    /// against a sleep. The sleep ends at the first event's timestamp. The race is a tie if the
+    /// second event has the same timestamp.
     Tie,
 }
 
