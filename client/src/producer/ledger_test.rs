@@ -19,7 +19,7 @@ fn limits(messages: usize, bytes: usize) -> BatchLimits {
 fn item(body: &str) -> (Item, Answer) {
     let (reply, answer) = oneshot::channel();
     let message = Bytes::copy_from_slice(body.as_bytes());
-    let share = bytes(&message) as u32;
+    let share = message_size(&message) as u32;
     let now = Instant::now();
     (
         Item {

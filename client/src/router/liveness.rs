@@ -94,8 +94,8 @@ impl ShardRouter {
     }
 
     /// Runs an attempt at `address` for at most `limit`, but stops early if the other nodes name a
-    /// new leader. `limit` doubles after each timeout. Without the early stop, a frozen leader
-    /// would therefore delay each attempt longer than the last.
+    /// new leader. This matters because the caller doubles `limit` after each timeout, so a frozen
+    /// leader would cause ever longer waits.
     pub(super) async fn run_until_leader_replaced<T>(
         &self,
         address: &Address,

@@ -244,7 +244,8 @@ impl Transaction {
         let sub = subs.first().map_or("", |sub| &sub.name);
         let id = then.message().0.id;
         let timer =
-            message_status::read(&self.core.calls, &then.queue, sub, &id, Duration::ZERO).await?;
+            message_status::await_status(&self.core.calls, &then.queue, sub, &id, Duration::ZERO)
+                .await?;
         Ok(timer.is_some_and(|timer| timer.state == MessageState::Delayed))
     }
 }

@@ -61,7 +61,8 @@ pub const RABBITMQ_VERSION: &str = "4.2.0";
 pub const AMQP_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// A label that names the connection of an exclusive queue.
 pub const AMQP_EXCLUSIVE_LABEL: &str = "amqp.exclusive";
-/// A label of every queue and exchange that was declared over AMQP.
+/// The label that records AMQP's `durable` flag. Every queue and exchange that was declared over
+/// AMQP has it.
 pub const AMQP_DURABLE_LABEL: &str = "amqp.durable";
 /// Precedes the name of a label that came from an AMQP policy.
 pub const AMQP_POLICY_PREFIX: &str = "amqp.policy.";

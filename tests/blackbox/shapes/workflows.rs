@@ -1,6 +1,6 @@
 //! The JSON output of `quorate workflow`.
 
-use super::{Pinned, text};
+use super::{Pinned, join_keys};
 
 const REPORT: &str = "workflow:text id:text duplicate:bool";
 const RUN: &str = "workflow:text id:text key:text state:text started_at:time ended_at:time|null waiting_for:text|null \
@@ -30,7 +30,7 @@ pub(super) fn shapes() -> Vec<Pinned> {
         ("workflow list", RUN.into(), &["workflow list checkout"]),
         (
             "workflow show",
-            text(&[RUN, details]),
+            join_keys(&[RUN, details]),
             &["workflow show checkout o-1", "workflow show checkout o-7"],
         ),
         (

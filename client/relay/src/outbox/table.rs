@@ -212,8 +212,8 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Deletes the rows that meet a condition and are not locked, and returns their number. The
-    /// first parameter is `serials`.
+    /// Deletes the rows in `serials` that meet the SQL `condition` and are not locked, and returns
+    /// their number. The query's parameter `$1` must be bound to `serials`.
     async fn delete_unlocked(
         &self,
         serials: &[i64],

@@ -136,7 +136,7 @@ pub(crate) fn delete<S: Store>(
         return Ok(());
     };
     tx.rows.remove(&key, &row)?;
-    retain::unindex_latest(tx, queue, chunk)?;
+    retain::remove_from_latest_per_key_index(tx, queue, chunk)?;
     crate::log::remove_chunk_rows(tx, queue, chunk)?;
     remove_dependents(tx, queue, chunk)
 }

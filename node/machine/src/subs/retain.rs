@@ -183,7 +183,7 @@ fn adjust_latest_count<S: Store>(
 
 /// Removes a deleted chunk's messages from the latest-per-key index, so that the next message of
 /// such a key supersedes nothing.
-pub(crate) fn unindex_latest<S: Store>(
+pub(crate) fn remove_from_latest_per_key_index<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,

@@ -253,8 +253,11 @@ impl<'a> Checker<'a> {
         let graph = self.writer;
         if let Some(names) = reader.child("propertyNames") {
             let written = parts.iter().filter_map(|part| part.child("propertyNames"));
-            self.check(names, &Writer::of(graph, written).with_types(Types::STRING))
-                .map_err(|error| error.within("(names)"))?;
+            self.check(
+                names,
+                &Writer::of(graph, written).narrowed_to_types(Types::STRING),
+            )
+            .map_err(|error| error.within("(names)"))?;
         }
         // If one of the writer's subschemas has `additionalProperties`, each unlisted field
         // satisfies either that subschema's `additionalProperties` or one of its

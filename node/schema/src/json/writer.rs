@@ -46,7 +46,7 @@ impl<'a> Writer<'a> {
         self.parts.iter().map(|id| &graph.nodes[*id])
     }
 
-    pub(super) fn with_types(&self, types: Types) -> Self {
+    pub(super) fn narrowed_to_types(&self, types: Types) -> Self {
         Self {
             types: self.types & types,
             ..self.clone()
@@ -90,7 +90,7 @@ impl<'a> Writer<'a> {
                 };
                 Self {
                     value: Some((id, text)),
-                    ..self.with_types(types)
+                    ..self.narrowed_to_types(types)
                 }
             })));
         }
@@ -98,7 +98,7 @@ impl<'a> Writer<'a> {
         Some(Box::new(
             self.types
                 .individual_types()
-                .map(|one| self.with_types(one)),
+                .map(|one| self.narrowed_to_types(one)),
         ))
     }
 }

@@ -192,7 +192,7 @@ fn api_token_with_two_dots_is_not_mistaken_for_a_jwt() {
 fn signing_keys_of_unsupported_types_are_skipped() {
     let unknown =
         json!({ "kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "x", "x": "AA", "y": "AA" });
-    let set = |keys: Value| parse(json!({ "keys": keys }).to_string().as_bytes());
+    let set = |keys: Value| parse_key_set(json!({ "keys": keys }).to_string().as_bytes());
     assert!(
         set(json!([unknown, generate_key("a").1]))
             .expect("one is known")
@@ -209,7 +209,7 @@ fn every_algorithm_accepts_its_signature_and_rejects_changed_claims() {
     let text = include_str!("jwt_test.json");
     let fixture: Value = serde_json::from_str(text).expect("JSON");
     let jwt = Jwt::new(issuer(Keys::Url("https://sso".into()))).expect("no file");
-    let keys = parse(text.as_bytes()).expect("keys");
+    let keys = parse_key_set(text.as_bytes()).expect("keys");
     let user = |token: &str| jwt.verify(token, &keys).ok().map(|shown| shown.user);
     for algorithm in ALGORITHMS {
         let name = format!("{algorithm:?}");

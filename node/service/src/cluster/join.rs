@@ -85,7 +85,8 @@ impl Parts {
             let joined_at = added.await?;
             return Ok(Ok(Joined::Member { id, joined_at }));
         }
-        // The layout lags behind the membership, so a member may still be listed as a data node.
+        // Look for a data node with this name only if no member has it. The layout lags behind the
+        // membership, so it may still list that member as a data node.
         let same_data_node = data_nodes.iter().find(|node| {
             node.peer.name == new.name && membership.named(&new.name).next().is_none()
         });

@@ -20,7 +20,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
         unreachable!("there are five")
     };
     cluster.start(&[0, 1, 2, 3, 4]).await;
-    // The first shard goes to n1, n2 and n3.
+    // Creating this namespace creates shard 1, with replicas on n1, n2 and n3.
     cluster
         .retry_until_success("namespace create busy --partitions 1")
         .await;
