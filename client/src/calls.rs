@@ -1,5 +1,7 @@
 //! Unary gRPC calls, with routing, namespace and timeout.
 
+mod expiring;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +14,15 @@ use quorate_proto::v1;
 use quorate_terms::partitions::{bind, split};
 use tokio::time::Instant;
 use tonic::client::Grpc;
-use tonic::{Request, Status};
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Status};
 
 use crate::connect::{Address, Channel, MESSAGE_BYTES_MAX};
 use crate::credentials::{CredentialSource, Credentials};
 use crate::error::{Error, Reason};
 use crate::router::{ATTEMPT_FIRST, ATTEMPT_MAX, Failed};
 use crate::routes::{Router, Target};
+use expiring::ExpiringCall;
 
 /// Makes unary calls in one namespace. The request type selects the gRPC method.
 #[derive(Clone)]
@@ -88,6 +92,13 @@ impl Caller {
             .await
             .map_err(Failed::into_write_error)?;
         decode(answer).map_err(Error::unknown)
+    }
+
+    /// [`Caller::write`] for a request that removes something. No attempt takes effect after a
+    /// later one, or long after this future is dropped.
+    pub(crate) async fn remove<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
+        let answer = self.call_leader_with_expiry(Call::of(&request)).await;
+        decode(answer.map_err(Failed::into_write_error)?).map_err(Error::unknown)
     }
 
     /// [`Caller::write`] for a request that takes the server seconds.
@@ -207,6 +218,15 @@ impl Caller {
         })
     }
 
+    fn call_leader_with_expiry(&self, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
+        Box::pin(async move {
+            let call = ExpiringCall::new(call);
+            let attempt = |channel, _| call.send(channel);
+            let called = (self.router).call_with_link(self.deadline(), ATTEMPT_FIRST, attempt);
+            Ok(called.await?.value)
+        })
+    }
+
     fn call_any_node(
         &self,
         only: Option<Address>,
@@ -235,11 +255,15 @@ impl Call {
     }
 
     async fn send(&self, channel: Channel) -> Result<Bytes, Status> {
+        self.send_with(channel, MetadataMap::new()).await
+    }
+
+    async fn send_with(&self, channel: Channel, metadata: MetadataMap) -> Result<Bytes, Status> {
         let mut grpc = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         grpc.ready()
             .await
             .map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
-        let request = Request::new(self.request.clone());
+        let request = Request::from_parts(metadata, Extensions::new(), self.request.clone());
         let path = PathAndQuery::from_static(self.path);
         Ok(grpc.unary(request, path, Encoded).await?.into_inner())
     }

@@ -7,7 +7,7 @@ use quorate_proto::v1;
 use crate::answers::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};
 use crate::calls::Caller;
 use crate::error::Error;
-use crate::partitioned::{read_all, write_all};
+use crate::partitioned::{read_all, remove_in_all, write_all};
 use crate::select::{Selector, Start};
 use crate::settings::{SubscriptionOptions, SubscriptionSettings};
 
@@ -172,7 +172,7 @@ impl Subscriptions {
             queue: self.queue.clone(),
             name: name.to_owned(),
         };
-        self.calls.write(request).await.map(drop)
+        self.calls.remove(request).await.map(drop)
     }
 
     /// Pauses delivery until [`Subscriptions::resume`]. Existing leases remain valid.
@@ -225,7 +225,7 @@ impl Subscriptions {
                 .await?
                 .position);
         }
-        let sought = write_all(&self.calls, request).await?;
+        let sought = remove_in_all(&self.calls, request).await?;
         Ok(if let [only] = &sought[..] {
             only.position
         } else {

@@ -60,3 +60,17 @@ pub const UNREACHABLE_HEADER: &str = "quorate-unreachable";
 /// and gets `CLIENT_TOO_OLD` if its namespace is in another shard. A request with a wrong id gets
 /// `WRONG_SHARD`, with the right id in the detail `shard`.
 pub const SHARD_HEADER: &str = "quorate-shard";
+
+/// The header that limits when a removal may take effect: `TERM:MILLISECONDS`, by the leader's
+/// clock. A leader in another term, or with a later time, does nothing and returns `ABORTED` with
+/// [`CLOCK_HEADER`].
+pub const EXPIRES_HEADER: &str = "quorate-expires";
+
+/// The leader's term and time, in the format of [`EXPIRES_HEADER`].
+pub const CLOCK_HEADER: &str = "quorate-clock";
+
+/// Parses the value of [`EXPIRES_HEADER`] or [`CLOCK_HEADER`] into a term and a time.
+pub fn parse_clock(value: &[u8]) -> Option<(u64, u64)> {
+    let (term, time_ms) = str::from_utf8(value).ok()?.split_once(':')?;
+    Some((term.parse().ok()?, time_ms.parse().ok()?))
+}

@@ -5,8 +5,8 @@ import time
 from contextlib import closing, contextmanager
 
 import pytest
-from conformance.harness.common import PATIENCE
-from pika.spec import Channel, Queue
+from conformance.harness.common import PATIENCE, until
+from pika.spec import Basic, Channel, Queue
 
 from harness.client import Client, unique
 from harness.mqtt import letters
@@ -85,6 +85,25 @@ def test_a_client_may_reconnect_right_after_its_node_was_frozen(follower, mqtt, 
         mqtt(name, follower, **KEPT).disconnect()
 
 
+def test_a_resumed_session_does_not_wait_for_the_consumer_of_a_frozen_node(trio, follower, mqtt, name):
+    leader = trio.leader()
+
+    def consumers():
+        return leader.cli("consumers", f"mqtt.client.{name}", "-o", "json").splitlines()
+
+    device, publisher = mqtt(name, follower, **KEPT), mqtt(via=leader)
+    device.subscribe(name)
+    publisher.publish(name, b"a")
+    device.receive()
+    # With an empty queue, the next connection attaches no consumer of its own.
+    until("the acknowledgement", lambda: '"leased":0' in consumers()[0])
+    with frozen(follower):
+        resumed = mqtt(name, leader, **KEPT)
+        assert not consumers()
+        publisher.publish(name, b"b")
+        assert letters(resumed.receive()) == "b"
+
+
 def retained(name, payload):
     message = Message(name, payload, retain=True)
     return publish_head(5, message) + payload
@@ -109,6 +128,16 @@ def test_a_retained_message_behind_a_connect_that_waited_is_not_stored(trio, nam
         old.sendall(encode_connect(name, 5) + retained(name, b"old"))
         assert old.recv(4) == b""
     trio.heal()
+
+
+def test_a_retained_message_behind_a_connect_that_a_freeze_left_unread_is_not_stored(follower, name):
+    with dial(follower) as old:
+        # The node has accepted the connection by then.
+        time.sleep(0.2)
+        with frozen(follower):
+            old.sendall(encode_connect(name, 5) + retained(name, b"old"))
+            time.sleep(3.2)
+        assert old.recv(4) == b""
 
 
 def test_a_deletion_whose_client_has_left_is_not_carried_out_after_an_outage(trio):
@@ -141,3 +170,24 @@ def test_a_deletion_that_waited_on_a_frozen_node_is_refused(trio, follower, dele
             client.publish(queue, "a")
         assert "repeat it" in wire.expect(Channel.Close).reply_text
         assert client.drain(queue) == "a"
+
+
+def test_a_deletion_on_a_new_connection_works_right_after_a_freeze(follower):
+    with frozen(follower):
+        time.sleep(3.2)
+    with closing(Client(follower.port)) as client:
+        client.channel.queue_delete(queue := client.queue())
+        assert not client.exists(queue)
+
+
+def test_a_deletion_behind_unread_responses_is_dropped_once_its_client_has_left(node, client):
+    large, queue = client.queue(), client.queue()
+    for _ in range(4):
+        client.channel.basic_publish("", large, bytes(15 << 20))
+    with closing(Wire(node.port)) as wire:
+        wire.open().send(method(Basic.Get(queue=large)) * 4 + method(Queue.Purge(queue=queue)))
+        until("a full output buffer", lambda: client.ready(large) <= 1)
+        time.sleep(1.2)
+        client.publish(queue, "a")
+    until("the end of the connection", lambda: client.ready(large) == 4)
+    assert client.drain(queue) == "a"

@@ -204,13 +204,31 @@ pub(crate) async fn write_all<Q: Unary>(
     calls: &Caller,
     request: impl Fn(String, u32) -> Q,
 ) -> Result<Vec<Q::Answer>, Error> {
-    let partitions = match calls.write(request(calls.namespace(), 1)).await {
+    let write = |calls: Caller, request| async move { calls.write(request).await };
+    change_all(calls, request, write).await
+}
+
+/// Like [`write_all`], for a request that removes something; see [`Caller::remove`].
+pub(crate) async fn remove_in_all<Q: Unary>(
+    calls: &Caller,
+    request: impl Fn(String, u32) -> Q,
+) -> Result<Vec<Q::Answer>, Error> {
+    let remove = |calls: Caller, request| async move { calls.remove(request).await };
+    change_all(calls, request, remove).await
+}
+
+async fn change_all<Q: Unary, F: Future<Output = Result<Q::Answer, Error>>>(
+    calls: &Caller,
+    request: impl Fn(String, u32) -> Q,
+    send: impl Fn(Caller, Q) -> F,
+) -> Result<Vec<Q::Answer>, Error> {
+    let partitions = match send(calls.clone(), request(calls.namespace(), 1)).await {
         Ok(answer) => return Ok(vec![answer]),
         Err(error) => error.partitions().ok_or(error)?,
     };
     let change = |calls: Caller| {
         let request = request(calls.namespace(), partitions);
-        async move { calls.write(request).await }
+        send(calls, request)
     };
     let results = join_all(
         partition_callers(calls, partitions).map(|calls| retry_until_defined(calls, change)),

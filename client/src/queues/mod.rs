@@ -18,7 +18,7 @@ use crate::answers::{
 };
 use crate::calls::Caller;
 use crate::error::{Error, Reason};
-use crate::partitioned::{partition_callers, write_all};
+use crate::partitioned::{partition_callers, remove_in_all};
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
 use crate::settings::{Compression, NewQueue, QueueSettings, QueueSpec};
@@ -214,7 +214,7 @@ impl Queues {
             namespace: self.calls.namespace(),
             name: name.to_owned(),
         };
-        self.calls.write(request).await.map(drop)
+        self.calls.remove(request).await.map(drop)
     }
 
     /// Replaces all queue-level settings if `revision` matches the current one from
@@ -283,7 +283,7 @@ impl Queues {
             namespace,
             name: name.to_owned(),
         };
-        write_all(&self.calls, request).await.map(drop)
+        remove_in_all(&self.calls, request).await.map(drop)
     }
 
     /// Cancels a delayed message that is not due yet.

@@ -157,7 +157,7 @@ impl Topology {
             if_unused,
             if_empty,
         };
-        self.calls.write(request).await.map(drop)
+        self.calls.remove(request).await.map(drop)
     }
 
     /// Creates an exchange. An existing exchange stays as it is.
@@ -235,7 +235,7 @@ impl Topology {
             name: name.into(),
             if_unused,
         };
-        self.calls.write(request).await.map(drop)
+        self.calls.remove(request).await.map(drop)
     }
 
     /// Adds a binding, unless it exists.
@@ -285,7 +285,10 @@ impl Topology {
             binding: Some(binding.into_wire()),
             remove,
         };
-        self.calls.write(request).await.map(drop)
+        match remove {
+            true => self.calls.remove(request).await.map(drop),
+            false => self.calls.write(request).await.map(drop),
+        }
     }
 
     async fn bindings(

@@ -19,6 +19,8 @@ pub const COPIES_PREFIX: &str = "$mqtt/copies/";
 pub const CLIENT_PREFIXES: [&str; 3] = [SESSION_PREFIX, PACKETS_PREFIX, COPIES_PREFIX];
 /// The KV key of a retained message is this prefix plus its topic.
 pub const RETAINED_PREFIX: &str = "$mqtt/retained/";
+/// Precedes the client id in the name of a connection's consumer.
+pub const CONSUMER_PREFIX: &str = "mqtt ";
 /// When a retained message is copied to a session's queue, this header names the MQTT subscription
 /// that the copy is for.
 pub const RETAINED_FOR_HEADER: &str = "mqtt-retained-for";

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_budget::node::SessionBudgets;
 use quorate_client::{BoxedIo, ClientBuilder, Random};
-use quorate_gateway::Admission;
+use quorate_gateway::{Admission, Pauses};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::direct::Host;
@@ -61,6 +61,7 @@ impl Gateway {
             policies: config.policies,
             process: Arc::new(Process::new(config.node, &*random)),
             budgets: config.budgets,
+            pauses: Pauses::start(),
             random,
             stopping: CancellationToken::new(),
         };

@@ -6,8 +6,10 @@ mod credentials;
 pub mod limits;
 mod memory;
 mod outbox;
+mod pauses;
 
 pub use admission::Admission;
 pub use credentials::Credentials;
 pub use memory::Memory;
 pub use outbox::Outbox;
+pub use pauses::Pauses;

@@ -3,7 +3,7 @@
 use http::header::AUTHORIZATION;
 use quorate_net::credentials::of_call;
 use quorate_net::listen::Connection;
-use quorate_proto::SHARD_HEADER;
+use quorate_proto::{EXPIRES_HEADER, SHARD_HEADER, parse_clock};
 use quorate_service::access::credentials::Credentials;
 use quorate_service::budgets::connections::ConnectionId;
 use tonic::Request;
@@ -13,6 +13,8 @@ use tonic::Request;
 pub(super) struct Caller {
     pub(super) credentials: Credentials,
     pub(super) shard: Option<u32>,
+    /// The term and time in the `quorate-expires` header. An invalid value has expired.
+    pub(super) expires: Option<(u64, u64)>,
 }
 
 /// Parses a `quorate-shard` header. An invalid value maps to an id that no shard has.
@@ -33,7 +35,13 @@ pub(super) fn credentials<T>(request: &Request<T>) -> Caller {
     let connection = request.extensions().get::<Connection>();
     let user = connection.and_then(|connection| connection.user.as_deref());
     let credentials = of_call(header.map(|value| value.as_encoded_bytes()), user);
-    Caller { credentials, shard }
+    let expires = request.metadata().get(EXPIRES_HEADER);
+    let expires = expires.map(|value| parse_clock(value.as_encoded_bytes()).unwrap_or_default());
+    Caller {
+        credentials,
+        shard,
+        expires,
+    }
 }
 
 /// The connection that a call arrived on.

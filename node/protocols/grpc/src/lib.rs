@@ -131,6 +131,19 @@ impl Api {
             .await?)
     }
 
+    /// Like [`Self::admit`], for a call that removes something. Refuses a call that has expired,
+    /// since its client may have repeated it or given up, and then have stored newer messages.
+    async fn admit_removal(&self, caller: &Caller, namespace: String) -> Result<Context, Status> {
+        let context = self.admit(caller, namespace).await?;
+        if let Some((term, expires_ms)) = caller.expires {
+            let (own_term, now_ms) = self.0.leader_clock(&context).map_err(Failure::from)?;
+            if term != own_term || expires_ms < now_ms {
+                return Err(status::expired(own_term, now_ms));
+            }
+        }
+        Ok(context)
+    }
+
     /// Admits a call to the shard that its `quorate-shard` header names, by default shard 0.
     async fn admit_to_shard(&self, caller: &Caller) -> Result<Context, Failure> {
         Ok(self

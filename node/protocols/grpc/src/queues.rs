@@ -158,7 +158,7 @@ impl Queues for Api {
     ) -> Result<Response<v1::DeleteQueueResponse>, Status> {
         let caller = credentials(&request);
         let v1::DeleteQueueRequest { namespace, name } = request.into_inner();
-        let context = self.admit(&caller, namespace).await?;
+        let context = self.admit_removal(&caller, namespace).await?;
         self.0
             .delete_queue(&context, name)
             .await
@@ -227,7 +227,7 @@ impl Queues for Api {
     ) -> Result<Response<v1::PurgeQueueResponse>, Status> {
         let caller = credentials(&request);
         let v1::PurgeQueueRequest { namespace, name } = request.into_inner();
-        let context = self.admit(&caller, namespace).await?;
+        let context = self.admit_removal(&caller, namespace).await?;
         self.0
             .purge_queue(&context, name)
             .await

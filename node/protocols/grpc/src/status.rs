@@ -3,13 +3,23 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 
-use quorate_proto::{ERROR_DOMAIN, v1};
+use quorate_proto::{CLOCK_HEADER, ERROR_DOMAIN, v1};
 use quorate_service::Ended;
 use quorate_service::error::describe::{Describe, Description};
 use quorate_service::error::reason::Reason;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
+
+/// The response to a removal that has expired. It has no reason code, because it is a normal step
+/// of such a call and must not count as a refusal.
+pub(super) fn expired(term: u64, now_ms: u64) -> Status {
+    let mut status = Status::aborted("the request has expired, and had no effect");
+    if let Ok(clock) = format!("{term}:{now_ms}").parse() {
+        status.metadata_mut().insert(CLOCK_HEADER, clock);
+    }
+    status
+}
 
 /// A failed request: its gRPC code and error description.
 #[derive(Debug, Clone, PartialEq, Eq)]

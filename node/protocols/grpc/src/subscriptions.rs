@@ -154,7 +154,7 @@ impl Subscriptions for Api {
             queue,
             name,
         } = request.into_inner();
-        let context = self.admit(&caller, namespace).await?;
+        let context = self.admit_removal(&caller, namespace).await?;
         self.0
             .delete_sub(&context, queue, name)
             .await
@@ -198,7 +198,7 @@ impl Subscriptions for Api {
             name,
             to,
         } = request.into_inner();
-        let context = self.admit(&caller, namespace).await?;
+        let context = self.admit_removal(&caller, namespace).await?;
         let command = Seek {
             queue,
             name,

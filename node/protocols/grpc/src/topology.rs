@@ -95,7 +95,7 @@ impl Topology for Api {
             if_unused,
             if_empty,
         } = request.into_inner();
-        let context = self.admit(&caller, namespace).await?;
+        let context = self.admit_removal(&caller, namespace).await?;
         let command = RemoveQueue {
             name,
             if_unused,
@@ -179,7 +179,7 @@ impl Topology for Api {
             name,
             if_unused,
         } = request.into_inner();
-        let context = self.admit(&caller, namespace).await?;
+        let context = self.admit_removal(&caller, namespace).await?;
         changed_response(self.0.remove_exchange(&context, name, if_unused).await)
     }
 
@@ -190,7 +190,7 @@ impl Topology for Api {
             binding,
             remove,
         } = request.into_inner();
-        let context = self.admit(&caller, namespace).await?;
+        let context = self.admit_removal(&caller, namespace).await?;
         changed_response(
             self.0
                 .bind(&context, binding_in(binding.unwrap_or_default()), remove)

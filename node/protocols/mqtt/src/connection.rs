@@ -96,11 +96,12 @@ async fn open(
         true => established_at,
         false => read_at,
     };
+    let waited = backlog_wait.max(gateway.pauses.delay_since(established_at));
     let abandoned = async {
         // Skip the timer if the time has passed. Even an expired timer may be pending on its first
         // poll, which would let the handshake start.
-        if backlog_wait < ABANDONED_AFTER {
-            sleep_until(read_at + (ABANDONED_AFTER - backlog_wait)).await;
+        if waited < ABANDONED_AFTER {
+            sleep_until(read_at + (ABANDONED_AFTER - waited)).await;
         }
         reader.wait_for_close_or_retained().await;
     };

@@ -10,6 +10,7 @@ use quorate_client::{BufferLimit as _, Client, Consumer, Delivery, Outcome, Raw,
 use quorate_gateway::Memory;
 use quorate_gateway::limits::{OUTBOX_BYTES, PREFETCH_BYTES};
 use quorate_terms::limits::CONSUMER_LABEL_BYTES_MAX;
+use quorate_terms::mqtt::CONSUMER_PREFIX;
 use quorate_terms::topics;
 
 use crate::clients::Pooled;
@@ -209,7 +210,10 @@ impl Deliveries {
         credit: u32,
     ) -> impl Future<Output = std::result::Result<Consumer<Bytes, Raw>, quorate_client::Error>> + use<>
     {
-        let mut name = format!("mqtt {}", String::from_utf8_lossy(&self.client_id));
+        let mut name = format!(
+            "{CONSUMER_PREFIX}{}",
+            String::from_utf8_lossy(&self.client_id)
+        );
         name.truncate(name.floor_char_boundary(CONSUMER_LABEL_BYTES_MAX));
         let consumer = client
             .raw_queue(queue)

@@ -28,7 +28,7 @@ use clients::Clients;
 pub use fault::Fault;
 use quorate_budget::node::SessionBudgets;
 use quorate_client::{BoxedIo, ClientBuilder, Random};
-use quorate_gateway::Admission;
+use quorate_gateway::{Admission, Pauses};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -62,6 +62,7 @@ pub struct Gateway {
 struct GatewayState {
     clients: Clients,
     budgets: SessionBudgets,
+    pauses: Pauses,
     random: Arc<dyn Random>,
     stopping: CancellationToken,
 }
@@ -77,6 +78,7 @@ impl Gateway {
         let state = GatewayState {
             clients: Clients::new(Box::new(builder), config.logins_max),
             budgets: config.budgets,
+            pauses: Pauses::start(),
             random,
             stopping: CancellationToken::new(),
         };

@@ -23,10 +23,9 @@ const DEFAULT_VHOST: &str = "/";
 const DEFAULT_LOGIN: &str = "guest";
 
 pub(crate) async fn serve(host: Host, io: BoxedIo) {
-    let (read, write) = tokio::io::split(io);
     let output = Arc::new(Output::default());
-    let link = host.link(write, output.clone());
-    let mut reader = Reader::new(read);
+    let (link, input) = host.link(io, output.clone());
+    let mut reader = Reader::new(input);
     let opening = timeout(
         HANDSHAKE_TIMEOUT,
         Box::pin(open(&link, &mut reader, &output)),
@@ -39,7 +38,12 @@ pub(crate) async fn serve(host: Host, io: BoxedIo) {
                 why = ended => why.map_or(End::Closed, End::from),
                 end = commands.run(&mut reader) => end,
             };
-            commands.session.finish().await.map_or(end, End::from)
+            let waiting_client = matches!(end, End::Closed).then_some(&mut reader.io);
+            commands
+                .session
+                .finish(waiting_client)
+                .await
+                .map_or(end, End::from)
         }
         Some(Ok(Err(end))) => end,
         Some(Err(_)) | None => End::Closed,

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use quorate_amqp::direct::Session;
+use quorate_amqp::direct::{Input, Session};
 use quorate_amqp::limits::{REQUEST_OVERHEAD_BYTES, SMALL_BYTES_MAX};
 use quorate_budget::Permit;
 use quorate_budget::upload::{Size, Upload};
-use quorate_client::BoxedIo;
 use quorate_terms::limits::BODY_BYTES_MAX;
-use tokio::io::{AsyncReadExt as _, ReadHalf};
+use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
 use crate::error::{End, Result};
@@ -20,7 +19,7 @@ use crate::limits::UNSIZED_BODY_BYTES_MAX;
 const READ_BYTES: usize = 8 << 10;
 
 pub(crate) struct Reader {
-    io: ReadHalf<BoxedIo>,
+    pub(crate) io: Input,
     buffer: BytesMut,
     pub(crate) version: Version,
     /// How long the client may send nothing.
@@ -28,7 +27,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(io: ReadHalf<BoxedIo>) -> Self {
+    pub(crate) fn new(io: Input) -> Self {
         Self {
             io,
             buffer: BytesMut::new(),

@@ -224,6 +224,17 @@ impl Service {
             .await
     }
 
+    /// This leader's term, and its replicated time in milliseconds.
+    ///
+    /// # Errors
+    /// This node does not lead the shard.
+    pub fn leader_clock(&self, context: &Context) -> Result<(u64, u64), CommandError> {
+        let shard = self.shard(context)?;
+        shard.check_leader()?;
+        let term = shard.leadership.borrow().term;
+        Ok((term, shard.time.now_ms()))
+    }
+
     /// Removes all of a queue's messages that are not leased.
     ///
     /// # Errors

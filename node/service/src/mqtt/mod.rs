@@ -21,11 +21,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_machine::command::Permission;
+use quorate_machine::command::{Detach, Permission};
+use quorate_machine::read;
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
 use quorate_simpoint::{Bug, planted};
-use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, client_queue, is_client_id};
+use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, CONSUMER_PREFIX, client_queue, is_client_id};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::access::{Need, Subject};
@@ -281,6 +282,28 @@ impl Service {
 }
 
 impl Session {
+    /// Ends the consumers that earlier connections have left on the session's queue. If their node
+    /// has failed, they would hold its messages until they time out.
+    async fn detach_old_consumers(&self) -> Result<(), CommandError> {
+        let shard = self.service.shard(&self.context)?;
+        let queue = client_queue(&self.client_id);
+        let all = read::consumers_of(&shard.state().read(), self.context.namespace(), &queue, "");
+        let all = all.into_iter().flatten();
+        for old in all.filter(|it| it.label.starts_with(CONSUMER_PREFIX)) {
+            let detach = Detach {
+                consumer: old.consumer,
+                generation: old.generation,
+                died: false,
+            };
+            // The command is refused if the consumer has ended meanwhile.
+            match self.service.propose(&self.context, detach).await {
+                Ok(_) | Err(CommandError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     async fn take_over(
         &mut self,
         connection: &Connection,
@@ -298,6 +321,7 @@ impl Session {
             }
             self.row.close(self.now_ms()?);
             self.process_will_and_expiry(true).await?;
+            self.detach_old_consumers().await?;
         }
         let owner = self.context.principal().caller().map_or(0, |it| it.user);
         self.adopt_subscriptions(connection, owner != self.row.owner)

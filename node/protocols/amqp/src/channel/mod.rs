@@ -9,13 +9,14 @@ mod transaction;
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm, tx};
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use consumers::Consumers;
+pub(crate) use deletion::Arrival;
+use deletion::Delays;
 use publisher::{Outgoing, Publisher};
 pub(crate) use request::{Command, Request};
 use tokio::time::Instant;
@@ -43,13 +44,7 @@ pub(crate) struct Channel {
     transaction: Option<Transaction>,
     /// A method that is waiting for earlier publishes to be stored. It blocks later requests.
     next: Option<BoxFuture<'static, AMQPClass>>,
-    /// When the channel took the latest method from its inbox. A method's delay is measured from
-    /// then, so it includes the wait for earlier publishes to be stored.
-    method_began: Instant,
-    /// The longest single delay that the requests in the inbox may have suffered, from a slow
-    /// method or a pause in reading. It decides whether a deletion is too late. Delays are not
-    /// summed, so that a long pipeline of quick deletions is not refused.
-    longest_stall: Duration,
+    delays: Delays,
     is_close_requested: bool,
 }
 
@@ -66,8 +61,7 @@ impl Channel {
             consumers,
             transaction: None,
             next: None,
-            method_began: Instant::now(),
-            longest_stall: Duration::ZERO,
+            delays: Delays::new(),
             is_close_requested: false,
         }
     }
@@ -113,9 +107,8 @@ impl Channel {
                 shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
             let can_deliver = self.consumers.can_deliver();
             let awaits_writer = is_full || self.consumers.awaits_writer(can_deliver);
-            if self.next.is_none() && inbox.is_empty() {
-                self.longest_stall = Duration::ZERO;
-            }
+            self.delays
+                .observe(is_full, self.next.is_none() && inbox.is_empty());
             let needs_tick = self.consumers.needs_tick(can_deliver);
             tokio::select! {
                 biased;
@@ -150,14 +143,15 @@ impl Channel {
         }
     }
 
-    fn handle_command(
-        &mut self,
-        Command {
+    fn handle_command(&mut self, command: Command) -> Result {
+        let Command {
             request,
             share,
-            unread_for,
-        }: Command,
-    ) -> Result {
+            arrival,
+        } = command;
+        if let Some(arrival) = arrival {
+            self.delays.begin_method(arrival);
+        }
         match request {
             Request::Publish(message, ticket) => {
                 let message = Outgoing {
@@ -183,8 +177,6 @@ impl Channel {
                     .map_err(|why| why.caused_by(method))?;
             }
             Request::Call(method, turn) => {
-                self.method_began = Instant::now();
-                self.longest_stall = self.longest_stall.max(unread_for);
                 let hurry = self.shared.interrupt_publish_waits();
                 self.next = Some(Box::pin(async move {
                     let _held = (share, hurry);
@@ -201,18 +193,14 @@ impl Channel {
     }
 
     async fn handle_unless_late(&mut self, method: AMQPClass) -> Answer {
-        let deadline = deletion::is_deletion(&method).then(|| {
-            let delay = self.longest_stall.max(self.method_began.elapsed());
-            (delay, self.shared.closing.clone())
-        });
+        let deadline = deletion::is_deletion(&method)
+            .then(|| self.delays.deadline(self.shared.client_left.clone()));
         let handle = self.handle_method(method);
         let answer = match deadline {
-            Some((delay, closing)) => {
-                deletion::unless_late(delay, &closing, Box::pin(handle)).await
-            }
+            Some(deadline) => deadline.run(Box::pin(handle)).await,
             None => handle.await,
         };
-        self.longest_stall = self.longest_stall.max(self.method_began.elapsed());
+        self.delays.end_method();
         answer
     }
 

@@ -1,12 +1,12 @@
 //! The requests that a channel's task processes.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel};
 use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::Arrival;
 use crate::exception::{Exception, method_ids};
 use crate::message::Published;
 use crate::shared::{Barrier, Ticket};
@@ -15,9 +15,8 @@ pub(crate) struct Command {
     pub(crate) request: Request,
     /// The request's permit from the connection's memory budget for unprocessed requests.
     pub(crate) share: OwnedSemaphorePermit,
-    /// For a [`Request::Call`], how long the method may have waited in the socket while the gateway
-    /// was not reading.
-    pub(crate) unread_for: Duration,
+    /// Set only for a [`Request::Call`].
+    pub(crate) arrival: Option<Arrival>,
 }
 
 pub(crate) enum Request {

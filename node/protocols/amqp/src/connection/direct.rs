@@ -9,14 +9,18 @@ use amq_protocol::protocol::{AMQPClass, basic};
 use amq_protocol::types::AMQPValue;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_budget::Permit;
 use quorate_budget::upload::{Size, Upload};
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use quorate_client::BoxedIo;
+use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dispatch::Dispatcher;
 pub use super::handshake::Login;
+pub use super::input::Input;
+use super::input::ReadDelay;
 use super::{GatewayState, exclusive, supervise};
 use crate::channel::Request;
 use crate::exception::{Exception, RESOURCE_ERROR};
@@ -36,6 +40,7 @@ pub struct Host(pub(crate) Arc<GatewayState>);
 /// The writing half of a connection.
 pub struct Link {
     host: Arc<GatewayState>,
+    read_delay: Arc<Mutex<ReadDelay>>,
     outbox: Arc<Outbox>,
     /// Cancelled when the writer has ended.
     written: CancellationToken,
@@ -43,12 +48,10 @@ pub struct Link {
 }
 
 impl Host {
-    /// Spawns the task that writes a connection's output, and returns the handle to it.
-    pub fn link(
-        self,
-        mut io: impl AsyncWrite + Send + Unpin + 'static,
-        encoder: Arc<dyn Encoder>,
-    ) -> Link {
+    /// Spawns the task that writes a connection's output. Returns the handle to it, and the input.
+    pub fn link(self, io: BoxedIo, encoder: Arc<dyn Encoder>) -> (Link, Input) {
+        let (read, mut io) = tokio::io::split(io);
+        let input = Input::new(read, Arc::clone(&self.0));
         let outbox = Arc::new(Outbox::with_encoder(encoder));
         let written = CancellationToken::new();
         let guard = written.clone().drop_guard();
@@ -59,12 +62,14 @@ impl Host {
             frames.close();
             let _ = io.shutdown().await;
         });
-        Link {
+        let link = Link {
             host: self.0,
+            read_delay: Arc::clone(&input.delay),
             outbox,
             written,
             _writer: AbortOnDropHandle::new(writer),
-        }
+        };
+        (link, input)
     }
 }
 
@@ -110,7 +115,12 @@ impl Link {
             .open(login, vhost.into(), (protocol, peer), &self.outbox)
             .await?;
         let shared = Arc::new(opened.shared);
-        let mut dispatcher = Dispatcher::new(Arc::clone(&shared), opened.credentials, CHANNEL);
+        let mut dispatcher = Dispatcher::new(
+            Arc::clone(&shared),
+            opened.credentials,
+            CHANNEL,
+            Arc::clone(&self.read_delay),
+        );
         dispatcher.open_channel(CHANNEL)?;
         let session = Session {
             shared: Arc::clone(&shared),
@@ -229,9 +239,9 @@ impl Session {
 
     /// Completes the pending requests, and requeues unacknowledged deliveries. If a request ended
     /// the connection, returns its error, unless the encoder has already sent that error.
-    pub async fn finish(self) -> Option<Exception> {
-        self.shared.closing.cancel();
-        self.dispatcher.finish().await;
+    /// `waiting_client` is the input of a client that may still be waiting for responses.
+    pub async fn finish(self, waiting_client: Option<&mut Input>) -> Option<Exception> {
+        self.dispatcher.finish(waiting_client).await;
         exclusive::delete(&self.shared).await;
         self.shared.failure.get().cloned()
     }

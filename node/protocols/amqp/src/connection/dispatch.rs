@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
+use parking_lot::Mutex;
 use quorate_budget::upload::{CHECK_INTERVAL, Interleaving, Upload, UploadError};
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
@@ -13,9 +14,10 @@ use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until};
 
+use super::input::{Input, ReadDelay};
 use super::partial::Partial;
 use super::reader::{End, Reader};
-use crate::channel::{Channel, Command, Request};
+use crate::channel::{Arrival, Channel, Command, Request};
 use crate::exception::{
     CHANNEL_ERROR, COMMAND_INVALID, Exception, NOT_ALLOWED, NOT_IMPLEMENTED, PRECONDITION_FAILED,
     PUBLISH, RESOURCE_ERROR, Result, UNEXPECTED_FRAME, method_ids,
@@ -26,7 +28,7 @@ use crate::limits::{
 };
 use crate::login::{Credentials, Logins};
 use crate::method;
-use crate::shared::{Barrier, ConnectionState, PAUSE_MIN};
+use crate::shared::{Barrier, ConnectionState};
 use crate::wire::frame::Frame;
 
 /// A pause in reading of at least this length extends the deadlines of partly received messages.
@@ -45,8 +47,7 @@ pub(super) struct Dispatcher {
     /// When to check next whether a partly received message is overdue.
     upload_check_at: Instant,
     interleaving: Interleaving,
-    /// When the latest long wait for space in the inbox began and ended.
-    inbox_wait: Option<(Instant, Instant)>,
+    read_delay: Arc<Mutex<ReadDelay>>,
     pub(super) barrier: Barrier,
 }
 
@@ -70,12 +71,13 @@ impl Dispatcher {
         shared: Arc<ConnectionState>,
         credentials: Credentials,
         channel_max: u16,
+        read_delay: Arc<Mutex<ReadDelay>>,
     ) -> Self {
         let (channels, tasks, barrier) = Default::default();
         let inbox_bytes = Arc::new(Semaphore::new(INBOX_BYTES as usize));
         Self {
             shared,
-            inbox_wait: None,
+            read_delay,
             credentials,
             channel_max,
             channels,
@@ -199,10 +201,23 @@ impl Dispatcher {
             })
     }
 
-    /// Waits for the channels to process their requests and to requeue what is unacknowledged.
-    pub(super) async fn finish(mut self) {
+    /// Completes the pending requests, and closes the channels. `waiting_client` is the input of a
+    /// client that has asked to close the connection, and may be waiting for the response.
+    pub(super) async fn finish(mut self, waiting_client: Option<&mut Input>) {
+        self.shared.closing.cancel();
         self.channels.clear();
-        while self.tasks.join_next().await.is_some() {}
+        let watch_client = async {
+            if let Some(input) = waiting_client {
+                input.wait_for_close().await;
+            }
+            self.shared.client_left.cancel();
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = watch_client => {}
+            () = async { while self.tasks.join_next().await.is_some() {} } => {}
+        }
     }
 
     async fn handle_connection_method(
@@ -329,14 +344,6 @@ impl Dispatcher {
         Ok(None)
     }
 
-    /// The length of a pause in reading that has just ended, or zero. Reading pauses while the
-    /// process is frozen or the inbox is full.
-    fn recent_read_pause(&self) -> Duration {
-        let recent = (self.inbox_wait).filter(|(_, ended)| ended.elapsed() < PAUSE_MIN);
-        let inbox_wait = recent.map_or(Duration::ZERO, |(began, ended)| ended - began);
-        inbox_wait.max(self.shared.process.pauses.recent())
-    }
-
     pub(super) async fn send_to_channel(
         &mut self,
         id: u16,
@@ -355,28 +362,27 @@ impl Dispatcher {
                 let has_consumers = self.shared.consumers.available_permits() < CONSUMERS_MAX;
                 let has_more = has_consumers || self.channels.len() > 1;
                 let _hurry = has_more.then(|| self.shared.interrupt_publish_waits());
-                let began = Instant::now();
-                let share = tokio::select! {
+                tokio::select! {
                     biased;
                     Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,
                     () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
-                };
-                if began.elapsed() > PAUSE_MIN {
-                    self.inbox_wait = Some((began, Instant::now()));
                 }
-                share
             }
         };
         let is_last = matches!(request, Request::Close | Request::CloseOk);
         if let Some(open) = self.channels.get(&id) {
-            let unread_for = match request {
-                Request::Call(..) => self.recent_read_pause(),
-                _ => Duration::ZERO,
-            };
+            let arrival = matches!(request, Request::Call(..)).then(|| {
+                let read_at = Instant::now();
+                let unread_for = self.read_delay.lock().longest(read_at);
+                Arrival {
+                    read_at,
+                    unread_for,
+                }
+            });
             let _ = open.inbox.send(Command {
                 request,
                 share,
-                unread_for,
+                arrival,
             });
         }
         if is_last {

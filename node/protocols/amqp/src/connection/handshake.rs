@@ -43,6 +43,7 @@ pub(crate) struct GatewayState {
     pub(crate) policies: Arc<Policies>,
     pub(crate) process: Arc<Process>,
     pub(crate) budgets: SessionBudgets,
+    pub(crate) pauses: quorate_gateway::Pauses,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) stopping: CancellationToken,
 }

@@ -4,6 +4,7 @@ pub mod direct;
 mod dispatch;
 mod exclusive;
 mod handshake;
+mod input;
 mod partial;
 mod reader;
 mod supervise;
@@ -17,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use dispatch::Dispatcher;
 pub(crate) use handshake::GatewayState;
+use input::Input;
 use reader::{End, Reader};
 
 use crate::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT};
@@ -27,7 +29,7 @@ use crate::wire::frame::Frame;
 pub(crate) async fn serve(host: Arc<GatewayState>, io: BoxedIo) {
     let (read, write) = tokio::io::split(io);
     let outbox = Arc::new(Outbox::default());
-    let mut reader = Reader::new(read, Arc::clone(&outbox));
+    let mut reader = Reader::new(Input::new(read, Arc::clone(&host)), Arc::clone(&outbox));
     let frames = Arc::clone(&outbox);
     let writer = AbortOnDropHandle::new(tokio::spawn(async move {
         frames.write(write).await.inspect_err(|_| frames.close())
@@ -60,8 +62,12 @@ pub(crate) async fn serve(host: Arc<GatewayState>, io: BoxedIo) {
 
 async fn run(host: &GatewayState, reader: &mut Reader, opened: handshake::Opened) -> End {
     let shared = Arc::new(opened.shared);
-    let mut dispatcher =
-        Dispatcher::new(Arc::clone(&shared), opened.credentials, opened.channel_max);
+    let mut dispatcher = Dispatcher::new(
+        Arc::clone(&shared),
+        opened.credentials,
+        opened.channel_max,
+        Arc::clone(&reader.io.delay),
+    );
     let end = tokio::select! {
         biased;
         why = supervise::wait_until_ended(host, &shared, opened.occupation) => {
@@ -70,8 +76,8 @@ async fn run(host: &GatewayState, reader: &mut Reader, opened: handshake::Opened
         Err(end) = dispatcher.run(reader, &host.logins) => end,
     };
     // Stop delivering, but still process the publishes and acknowledgements already received.
-    shared.closing.cancel();
-    dispatcher.finish().await;
+    let waiting_client = matches!(end, End::Closed).then_some(&mut reader.io);
+    dispatcher.finish(waiting_client).await;
     exclusive::delete(&shared).await;
     shared.failure.get().cloned().map_or(end, End::Failed)
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, connection::AMQPMethod};
 use bytes::BytesMut;
-use quorate_client::BoxedIo;
-use tokio::io::{AsyncReadExt as _, ReadHalf};
+use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
+use super::input::Input;
 use crate::exception::Exception;
 use crate::shared::Outbox;
 use crate::wire::frame::{self, Frame, PROTOCOL_HEADER};
@@ -31,13 +31,13 @@ impl From<Exception> for End {
 }
 
 pub(super) struct Reader {
-    io: ReadHalf<BoxedIo>,
+    pub(super) io: Input,
     buffer: BytesMut,
     outbox: Arc<Outbox>,
 }
 
 impl Reader {
-    pub(super) fn new(io: ReadHalf<BoxedIo>, outbox: Arc<Outbox>) -> Self {
+    pub(super) fn new(io: Input, outbox: Arc<Outbox>) -> Self {
         Self {
             io,
             buffer: BytesMut::new(),

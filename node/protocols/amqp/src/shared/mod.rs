@@ -2,7 +2,6 @@
 
 mod barrier;
 mod outbox;
-mod pauses;
 mod process;
 
 use std::collections::BTreeMap;
@@ -19,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use barrier::{Barrier, Ticket};
 pub use outbox::Encoder;
 pub(crate) use outbox::Outbox;
-pub(crate) use pauses::{PAUSE_MIN, Pauses};
 pub(crate) use process::Process;
 
 use crate::connection::GatewayState;
@@ -47,6 +45,8 @@ pub(crate) struct ConnectionState {
     pub(crate) transaction_bytes: Arc<Semaphore>,
     /// Cancelled once the connection stops reading requests.
     pub(crate) closing: CancellationToken,
+    /// Cancelled once the client no longer waits for the responses to its remaining requests.
+    pub(crate) client_left: CancellationToken,
     /// Each request that is blocked behind earlier publishes holds a clone. A reference count above
     /// one therefore tells those publishes to stop waiting for unavailable partitions.
     hurried: Arc<()>,
@@ -84,6 +84,7 @@ impl ConnectionState {
             consumers: Arc::new(Semaphore::new(CONSUMERS_MAX)),
             transaction_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
             closing: CancellationToken::new(),
+            client_left: CancellationToken::new(),
             hurried: Arc::default(),
             failure: OnceLock::new(),
             random: Arc::clone(&host.random),

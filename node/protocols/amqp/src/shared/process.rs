@@ -3,13 +3,11 @@
 
 use quorate_client::Random;
 
-use super::Pauses;
 use crate::declare::{OWNER_LABEL, Vhost};
 
 pub(crate) struct Process {
     node: String,
     id: String,
-    pub(crate) pauses: Pauses,
     /// Serializes the deletion of stale exclusive queues. Otherwise one connection could delete a
     /// new queue that another connection has just declared under the stale queue's name.
     releasing: tokio::sync::Mutex<()>,
@@ -20,7 +18,6 @@ impl Process {
         Self {
             node,
             id: format!("{:016x}", random.next_u64()),
-            pauses: Pauses::start(),
             releasing: tokio::sync::Mutex::default(),
         }
     }

@@ -10,9 +10,10 @@ use tokio_util::task::AbortOnDropHandle;
 const TICK: Duration = Duration::from_millis(500);
 /// A gap this long between timer ticks means that the process was paused. Requests read within this
 /// time after a pause may have arrived during the pause.
-pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-pub(crate) struct Pauses {
+/// Remembers the latest pause of this process.
+pub struct Pauses {
     ticks: Arc<Mutex<Ticks>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -33,12 +34,13 @@ impl Ticks {
                 .filter(|(_, ended)| self.latest - *ended < PAUSE_MIN);
             self.pause = Some((earlier.map_or(self.latest, |(began, _)| began), now));
         }
-        self.latest = now;
+        self.latest = self.latest.max(now);
     }
 }
 
 impl Pauses {
-    pub(crate) fn start() -> Self {
+    /// Starts the task that notices pauses. It ends when this is dropped.
+    pub fn start() -> Self {
         let ticks = Arc::new(Mutex::new(Ticks {
             latest: Instant::now(),
             pause: None,
@@ -56,13 +58,17 @@ impl Pauses {
         }
     }
 
-    /// How long a pause may have delayed a request that was just read.
-    pub(crate) fn recent(&self) -> Duration {
-        let mut ticks = self.ticks.lock();
+    /// How long a pause may have delayed a request that was just read, and that arrived after
+    /// `since`.
+    pub fn delay_since(&self, since: Instant) -> Duration {
         let now = Instant::now();
+        if now - since < PAUSE_MIN {
+            return Duration::ZERO;
+        }
+        let mut ticks = self.ticks.lock();
         ticks.record(now);
         match ticks.pause {
-            Some((began, ended)) if now - ended < PAUSE_MIN => ended - began,
+            Some((began, ended)) if now - ended < PAUSE_MIN => ended - began.max(since),
             _ => Duration::ZERO,
         }
     }
