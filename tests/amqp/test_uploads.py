@@ -168,4 +168,6 @@ def test_requests_on_another_channel_do_not_keep_stalled_messages_alive():
             return select.select([wire.socket], [], [], 0)[0]
 
         until("the end of the connection", is_ended)
+        # The deletions that are still waiting are refused first.
+        assert wire.expect(Channel.Close).reply_code == 406
         assert wire.expect(Connection.Close).reply_code == 506
