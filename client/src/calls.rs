@@ -97,7 +97,20 @@ impl Caller {
     /// [`Caller::write`] for a request that removes something. No attempt takes effect after a
     /// later one, or long after this future is dropped.
     pub(crate) async fn remove<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
-        let answer = self.call_leader_with_expiry(Call::of(&request)).await;
+        let answer = self
+            .call_leader_with_expiry(ATTEMPT_FIRST, Call::of(&request))
+            .await;
+        decode(answer.map_err(Failed::into_write_error)?).map_err(Error::unknown)
+    }
+
+    /// [`Caller::remove`] for a request that takes the server seconds.
+    pub(crate) async fn remove_with_long_timeout<Q: Unary>(
+        &self,
+        request: Q,
+    ) -> Result<Q::Answer, Error> {
+        let answer = self
+            .call_leader_with_expiry(ATTEMPT_MAX, Call::of(&request))
+            .await;
         decode(answer.map_err(Failed::into_write_error)?).map_err(Error::unknown)
     }
 
@@ -218,11 +231,15 @@ impl Caller {
         })
     }
 
-    fn call_leader_with_expiry(&self, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
+    fn call_leader_with_expiry(
+        &self,
+        attempt_timeout: Duration,
+        call: Call,
+    ) -> BoxFuture<'_, Result<Bytes, Failed>> {
         Box::pin(async move {
             let call = ExpiringCall::new(call);
             let attempt = |channel, _| call.send(channel);
-            let called = (self.router).call_with_link(self.deadline(), ATTEMPT_FIRST, attempt);
+            let called = (self.router).call_with_link(self.deadline(), attempt_timeout, attempt);
             Ok(called.await?.value)
         })
     }

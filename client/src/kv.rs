@@ -169,12 +169,13 @@ impl Kv {
             let (sessions, plain): (Vec<_>, Vec<_>) =
                 (entries.into_iter()).partition(|entry| entry.key.starts_with(SESSION_PREFIX));
             let batches = plain.chunks(TRANSACTION_PARTS_MAX);
-            try_join_all(batches.map(|batch| self.calls.write(self.delete_request(batch)))).await?;
+            try_join_all(batches.map(|batch| self.calls.remove(self.delete_request(batch))))
+                .await?;
             // Delete each MQTT session in its own request, with a long timeout. Ending a session
             // takes several commits, and a retry could end a new session with the same id.
             for some in sessions.chunks(SESSIONS_AT_ONCE) {
                 let each = some.chunks(1).map(|one| self.delete_request(one));
-                try_join_all(each.map(|it| self.calls.write_with_long_timeout(it))).await?;
+                try_join_all(each.map(|it| self.calls.remove_with_long_timeout(it))).await?;
             }
             if !more {
                 return Ok(deleted);

@@ -7,7 +7,7 @@ use quorate_proto::v1;
 use crate::answers::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};
 use crate::calls::Caller;
 use crate::error::Error;
-use crate::partitioned::{read_all, remove_in_all, write_all};
+use crate::partitioned::{read_all, remove_in_all};
 use crate::select::{Selector, Start};
 use crate::settings::{SubscriptionOptions, SubscriptionSettings};
 
@@ -221,7 +221,7 @@ impl Subscriptions {
         if matches!(to, Start::Position(_)) {
             return Ok(self
                 .calls
-                .write(request(self.calls.namespace(), 1))
+                .remove(request(self.calls.namespace(), 1))
                 .await?
                 .position);
         }
@@ -320,10 +320,12 @@ impl Subscriptions {
         };
         if which.has_positions() {
             return Ok(Unparked::from_wire(
-                self.calls.write(request(self.calls.namespace(), 1)).await?,
+                self.calls
+                    .remove(request(self.calls.namespace(), 1))
+                    .await?,
             ));
         }
-        let all = write_all(&self.calls, request)
+        let all = remove_in_all(&self.calls, request)
             .await?
             .into_iter()
             .map(Unparked::from_wire);

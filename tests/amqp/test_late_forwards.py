@@ -1,5 +1,6 @@
 """A removal that the network holds up between two nodes must not run after its retry."""
 
+import http.client
 import socket
 import threading
 import time
@@ -8,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from conformance.harness import cluster
+from conformance.harness.common import PATIENCE
 from pika.exceptions import ChannelClosedByBroker
 
 from harness.broker import Gateway
@@ -21,10 +23,11 @@ class Network:
         self.name, self.skips = None, 0
         self.held, self.released = threading.Event(), threading.Event()
 
-    def hold(self, queue, skips):
+    def hold(self, name, skips):
+        """Holds up the request after `skips` others that contain `name`."""
         self.held.clear()
         self.released.clear()
-        self.name, self.skips = queue.encode(), skips
+        self.name, self.skips = name.encode(), skips
 
     def relay(self, server, port):
         with suppress(OSError):
@@ -82,13 +85,17 @@ def relayed():
         yield network, stack.enter_context(cluster.running(3, node))
 
 
+def roles(nodes):
+    leader = nodes.leader()
+    return leader, next(node for node in nodes.nodes if node is not leader)
+
+
 # The gateway looks the queue up, asks for the leader's time, and then sends the removal.
 @pytest.mark.parametrize("skips", [1, 2])
 @pytest.mark.parametrize("removal", ["queue_purge", "queue_delete"])
 def test_a_delayed_attempt_does_not_remove_messages_published_after_its_retry(relayed, removal, skips):
     network, nodes = relayed
-    leader = nodes.leader()
-    follower = next(node for node in nodes.nodes if node is not leader)
+    leader, follower = roles(nodes)
     with closing(Client(leader.port)) as client, closing(Client(follower.port)) as remover:
         queue = client.queue(unique())
         # Replicating the declaration would count as a request too.
@@ -102,4 +109,25 @@ def test_a_delayed_attempt_does_not_remove_messages_published_after_its_retry(re
         finally:
             network.released.set()
         time.sleep(0.5)
+        assert client.drain(queue) == "abc"
+
+
+def test_a_delayed_http_removal_does_not_remove_newer_messages(relayed):
+    network, nodes = relayed
+    leader, follower = roles(nodes)
+    with closing(Client(leader.port)) as client, closing(http.client.HTTPConnection(follower.http)) as old:
+        queue = client.queue()
+        path = f"/v1/queues/{queue}/subscriptions/default/seek"
+        time.sleep(0.5)
+        # Headers are compressed between nodes, so only the body can be recognised.
+        body = '{"to":    "latest"}'
+        network.hold(body, 0)
+        try:
+            old.request("POST", path, body)
+            assert network.held.wait(PATIENCE)
+            time.sleep(1.2)
+            client.publish(queue, "abc")
+        finally:
+            network.released.set()
+        assert b"delayed on its way" in old.getresponse().read()
         assert client.drain(queue) == "abc"

@@ -191,3 +191,20 @@ def test_a_deletion_behind_unread_responses_is_dropped_once_its_client_has_left(
         client.publish(queue, "a")
     until("the end of the connection", lambda: client.ready(large) == 4)
     assert client.drain(queue) == "a"
+
+
+def test_a_removal_does_not_count_as_a_refused_call(node, client):
+    client.channel.queue_purge(client.queue())
+    status, metrics = node.request("GET", "/metrics")
+    assert status == 200 and b'reason="ABORTED"' not in metrics
+
+
+@pytest.mark.full
+def test_deletions_that_fill_the_inbox_stop_after_their_client_has_left(node, client):
+    queue = client.queue()
+    with closing(Wire(node.port)) as wire:
+        wire.open().send(method(Queue.Purge(queue=queue, nowait=True)) * 17_000)
+    time.sleep(2)
+    client.publish(queue, "a")
+    time.sleep(1)
+    assert client.drain(queue) == "a"

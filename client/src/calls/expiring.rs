@@ -17,11 +17,15 @@ use super::Call;
 use crate::connect::Channel;
 use crate::router::ATTEMPT_MAX;
 
-/// How long a request is valid at first. This doubles whenever a request arrives too late.
+/// How long a request is valid at first.
 const LIFETIME_FIRST: Duration = Duration::from_millis(500);
+/// After this time, the link may just be slow, so the lifetime doubles whenever a request arrives
+/// too late. The gateways give up earlier, and rely on the first lifetime.
+const GROWTH_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) struct ExpiringCall {
     call: Call,
+    began: Instant,
     lifetime: Mutex<Duration>,
     /// When the previous attempt will have expired.
     expired_at: Mutex<Option<Instant>>,
@@ -31,6 +35,7 @@ impl ExpiringCall {
     pub(super) fn new(call: Call) -> Self {
         Self {
             call,
+            began: Instant::now(),
             lifetime: Mutex::new(LIFETIME_FIRST),
             expired_at: Mutex::default(),
         }
@@ -49,7 +54,7 @@ impl ExpiringCall {
                 return result;
             };
             let mut lifetime = self.lifetime.lock();
-            if expires.is_some() {
+            if expires.is_some() && self.began.elapsed() > GROWTH_AFTER {
                 *lifetime = (*lifetime * 2).min(ATTEMPT_MAX);
             }
             expires = Some((term, now_ms + lifetime.as_millis() as u64));

@@ -198,37 +198,19 @@ pub(crate) async fn read_all<Q: Unary>(
         .await
 }
 
-/// Sends a write to a queue, or to each of its partitions. `request` builds each request from the
+/// Sends a removal to a queue, or to each of its partitions. `request` builds each request from the
 /// namespace name and the total number of requests.
-pub(crate) async fn write_all<Q: Unary>(
-    calls: &Caller,
-    request: impl Fn(String, u32) -> Q,
-) -> Result<Vec<Q::Answer>, Error> {
-    let write = |calls: Caller, request| async move { calls.write(request).await };
-    change_all(calls, request, write).await
-}
-
-/// Like [`write_all`], for a request that removes something; see [`Caller::remove`].
 pub(crate) async fn remove_in_all<Q: Unary>(
     calls: &Caller,
     request: impl Fn(String, u32) -> Q,
 ) -> Result<Vec<Q::Answer>, Error> {
-    let remove = |calls: Caller, request| async move { calls.remove(request).await };
-    change_all(calls, request, remove).await
-}
-
-async fn change_all<Q: Unary, F: Future<Output = Result<Q::Answer, Error>>>(
-    calls: &Caller,
-    request: impl Fn(String, u32) -> Q,
-    send: impl Fn(Caller, Q) -> F,
-) -> Result<Vec<Q::Answer>, Error> {
-    let partitions = match send(calls.clone(), request(calls.namespace(), 1)).await {
+    let partitions = match calls.remove(request(calls.namespace(), 1)).await {
         Ok(answer) => return Ok(vec![answer]),
         Err(error) => error.partitions().ok_or(error)?,
     };
     let change = |calls: Caller| {
         let request = request(calls.namespace(), partitions);
-        send(calls, request)
+        async move { calls.remove(request).await }
     };
     let results = join_all(
         partition_callers(calls, partitions).map(|calls| retry_until_defined(calls, change)),

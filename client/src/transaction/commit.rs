@@ -4,6 +4,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::RunAddressKind as Kind;
 use quorate_proto::v1::require::Condition;
 use quorate_terms::joins::STEP_FIELD;
+use quorate_terms::mqtt::SESSION_PREFIX;
 use tracing::Instrument as _;
 
 use crate::consumer::PendingAck;
@@ -103,7 +104,13 @@ impl Transaction {
         // records and removals of parked messages take effect only once anyway. Resuming a workflow
         // run twice is harmless.
         let without_session = || Box::pin(self.core.calls.write(parts.clone()));
+        // The leader ends an MQTT session before it detects a duplicate, so a late attempt must
+        // expire instead.
+        let ends_mqtt_session = |put: &v1::Put| put.delete && put.key.starts_with(SESSION_PREFIX);
         let transacting = async {
+            if publish.is_empty() && put.iter().any(ends_mqtt_session) {
+                return Box::pin(self.core.calls.remove_with_long_timeout(parts.clone())).await;
+            }
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
                 return without_session().await;
             }

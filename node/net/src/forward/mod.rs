@@ -65,6 +65,13 @@ pub enum Forwarded {
     Lost(Lost),
 }
 
+impl Forwarded {
+    /// The outcome for an HTTP request that its caller has decided not to send.
+    pub fn kept(request: Request<axum::body::Body>) -> Self {
+        Self::Kept(request.map(Body::new))
+    }
+}
+
 impl Forwarder {
     /// Creates a forwarder for gRPC, which connects to other members through `peers`. Each
     /// connection to the leader takes one of the clients' `slots`.

@@ -153,6 +153,9 @@ pub fn with_reason(answer: http::Response<Body>) -> http::Response<Body> {
 
 /// The reason code in a response's headers, if it is an error.
 pub fn reason(answer: &http::Response<Body>) -> Option<String> {
+    if answer.headers().contains_key(CLOCK_HEADER) {
+        return None;
+    }
     let refused =
         Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok)?;
     let reason = refused.get_details_error_info().map(|info| info.reason);

@@ -273,7 +273,7 @@ impl Subscriptions for Api {
     ) -> Result<Response<v1::UnparkResponse>, Status> {
         let caller = credentials(&request);
         let request = request.into_inner();
-        let context = self.admit(&caller, request.namespace).await?;
+        let context = self.admit_removal(&caller, request.namespace).await?;
         let action = match v1::UnparkAction::try_from(request.action) {
             Ok(v1::UnparkAction::Redrive) => Action::Redrive,
             Ok(v1::UnparkAction::Discard) => Action::Discard,

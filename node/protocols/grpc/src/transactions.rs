@@ -47,7 +47,9 @@ impl Transactions for Api {
     ) -> Result<Response<v1::TransactResponse>, Status> {
         let caller = credentials(&request);
         let request = request.into_inner();
-        let context = self.admit(&caller, request.namespace.clone()).await?;
+        let context = self
+            .admit_removal(&caller, request.namespace.clone())
+            .await?;
         Ok(Response::new(self.transact_as(&context, request).await?))
     }
 

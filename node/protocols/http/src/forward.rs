@@ -18,6 +18,7 @@ use quorate_terms::partitions::split;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::expiry;
 use crate::json::respond;
 use crate::problem::{MEDIA_TYPE, Problem, Result};
 use crate::route::Node;
@@ -147,7 +148,7 @@ impl LeaderRequest {
     pub async fn send(self) -> Answer<Response> {
         let node = self.node.clone();
         let shard = self.shard;
-        let response = match Box::pin(node.forward(self.into_request()?, shard)).await {
+        let response = match Box::pin(expiry::forward(&node, self.into_request()?, shard)).await {
             Forwarded::Answered(response) => buffer_if_short(response.map(Body::new)).await?,
             Forwarded::Kept(_) => return Err(ForwardError::Unsent),
             Forwarded::Lost(lost) => return Err(Problem::from(lost).into()),

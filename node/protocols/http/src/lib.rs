@@ -7,6 +7,7 @@
 //! handlers.
 
 mod console;
+mod expiry;
 mod extract;
 mod forward;
 mod gate;

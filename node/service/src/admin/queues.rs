@@ -229,10 +229,12 @@ impl Service {
     /// # Errors
     /// This node does not lead the shard.
     pub fn leader_clock(&self, context: &Context) -> Result<(u64, u64), CommandError> {
-        let shard = self.shard(context)?;
-        shard.check_leader()?;
-        let term = shard.leadership.borrow().term;
-        Ok((term, shard.time.now_ms()))
+        Ok(self.shard(context)?.leader_clock()?)
+    }
+
+    /// Like [`Self::leader_clock`], for a shard's id. Returns `None` if this node does not lead it.
+    pub fn leader_clock_of(&self, shard: u32) -> Option<(u64, u64)> {
+        self.served(shard)?.shard.leader_clock().ok()
     }
 
     /// Removes all of a queue's messages that are not leased.

@@ -96,6 +96,12 @@ impl Shard {
             .find(|member| member.id == leader)
     }
 
+    /// The term in which this replica leads, and the replicated time in milliseconds.
+    pub(crate) fn leader_clock(&self) -> Result<(u64, u64), Unavailable> {
+        self.check_leader()?;
+        Ok((self.leadership.borrow().term, self.time.now_ms()))
+    }
+
     /// Fails with an error that names the leader, unless this node leads.
     pub fn check_leader(&self) -> Result<(), Unavailable> {
         let now = self.leadership.borrow().clone();

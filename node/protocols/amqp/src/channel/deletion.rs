@@ -8,6 +8,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::exception::{Exception, PRECONDITION_FAILED};
+use crate::limits::INBOX_BYTES;
+use crate::shared::ConnectionState;
 
 /// How long a deletion may be delayed before it is abandoned. This is long enough for a leader
 /// election.
@@ -84,7 +86,12 @@ impl Delays {
     }
 
     /// The time limits of the current method, if it is a deletion.
-    pub(super) fn deadline(&self, client_left: CancellationToken) -> Deadline {
+    pub(super) fn deadline(&self, connection: &ConnectionState) -> Deadline {
+        // While the inbox is full, nothing is read, so the client may have left unnoticed.
+        let client_left = connection.client_left.child_token();
+        if connection.inbox_bytes.available_permits() < INBOX_BYTES as usize / 8 {
+            client_left.cancel();
+        }
         let Arrival {
             read_at,
             unread_for,

@@ -193,8 +193,7 @@ impl Channel {
     }
 
     async fn handle_unless_late(&mut self, method: AMQPClass) -> Answer {
-        let deadline = deletion::is_deletion(&method)
-            .then(|| self.delays.deadline(self.shared.client_left.clone()));
+        let deadline = deletion::is_deletion(&method).then(|| self.delays.deadline(&self.shared));
         let handle = self.handle_method(method);
         let answer = match deadline {
             Some(deadline) => deadline.run(Box::pin(handle)).await,

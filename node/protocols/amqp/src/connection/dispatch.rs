@@ -9,7 +9,7 @@ use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
 use parking_lot::Mutex;
 use quorate_budget::upload::{CHECK_INTERVAL, Interleaving, Upload, UploadError};
 use quorate_terms::limits::BODY_BYTES_MAX;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until};
@@ -41,7 +41,6 @@ pub(super) struct Dispatcher {
     channel_max: u16,
     channels: BTreeMap<u16, Open>,
     tasks: JoinSet<()>,
-    inbox_bytes: Arc<Semaphore>,
     /// The total announced size of the partly received messages.
     partial_bytes: usize,
     /// When to check next whether a partly received message is overdue.
@@ -74,7 +73,6 @@ impl Dispatcher {
         read_delay: Arc<Mutex<ReadDelay>>,
     ) -> Self {
         let (channels, tasks, barrier) = Default::default();
-        let inbox_bytes = Arc::new(Semaphore::new(INBOX_BYTES as usize));
         Self {
             shared,
             read_delay,
@@ -82,7 +80,6 @@ impl Dispatcher {
             channel_max,
             channels,
             tasks,
-            inbox_bytes,
             partial_bytes: 0,
             upload_check_at: Instant::now(),
             interleaving: Interleaving::default(),
@@ -350,7 +347,7 @@ impl Dispatcher {
         request: Request,
         bytes: usize,
     ) -> std::result::Result<(), End> {
-        let inbox = &self.inbox_bytes;
+        let inbox = &self.shared.inbox_bytes;
         let bytes = bytes.min(INBOX_BYTES as usize) as u32;
         let share = match Arc::clone(inbox).try_acquire_many_owned(bytes) {
             Ok(share) => share,

@@ -17,8 +17,10 @@ use super::GatewayState;
 
 /// A backlog of this size may have filled the TCP window, so more may wait at the sender.
 const WINDOW_BYTES_MIN: usize = 32 << 10;
-/// After such a backlog, the socket must stay empty for this long to show that it has all arrived.
-const QUIET_MIN: Duration = Duration::from_millis(100);
+/// Such a backlog has been read once the socket has been empty for this long in total.
+const EMPTY_MIN: Duration = Duration::from_millis(100);
+/// More than the buffers of a TCP connection hold, so any backlog ends within this many bytes.
+const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
 /// The reading half of a connection.
 pub struct Input {
@@ -34,6 +36,7 @@ pub(super) struct ReadDelay {
     /// The longest time without a read since the backlog began.
     stall: Duration,
     bytes_since_stall: usize,
+    empty_after_stall: Duration,
 }
 
 impl ReadDelay {
@@ -43,6 +46,7 @@ impl ReadDelay {
             empty_since: None,
             stall: Duration::ZERO,
             bytes_since_stall: 0,
+            empty_after_stall: Duration::ZERO,
         }
     }
 
@@ -60,16 +64,19 @@ impl ReadDelay {
     ) {
         let stall = match self.empty_since.take() {
             Some(since) => {
-                if self.bytes_since_stall < WINDOW_BYTES_MIN || now - since >= QUIET_MIN {
+                self.empty_after_stall += now - since;
+                if self.bytes_since_stall < WINDOW_BYTES_MIN || self.empty_after_stall >= EMPTY_MIN
+                {
                     self.stall = Duration::ZERO;
                 }
                 paused_since(since)
             }
             None => now - self.read_at,
         };
-        if stall >= self.stall {
+        if stall >= self.stall || self.bytes_since_stall > BACKLOG_BYTES_MAX {
             self.stall = stall;
             self.bytes_since_stall = 0;
+            self.empty_after_stall = Duration::ZERO;
         }
         self.bytes_since_stall += bytes;
         self.read_at = now;
@@ -125,8 +132,11 @@ mod tests {
         assert_eq!(read(None, 5000, WINDOW_BYTES_MIN), 5000);
         assert_eq!(read(None, 7000, 1), 5000);
         assert_eq!(read(Some(7000), 7010, 1), 5000, "the sender may have more");
-        assert_eq!(read(Some(7010), 7200, 1), 0);
-        assert_eq!(read(None, 11_200, 1), 4000);
+        assert_eq!(read(Some(7010), 7060, 1), 5000);
+        assert_eq!(read(Some(7060), 7110, 1), 0, "short gaps add up");
+        assert_eq!(read(None, 11_200, 1), 4090);
         assert_eq!(read(Some(11_200), 11_201, 1), 0, "the backlog was small");
+        assert_eq!(read(None, 15_201, BACKLOG_BYTES_MAX + 1), 4000);
+        assert_eq!(read(None, 15_202, 1), 1, "the socket is never empty");
     }
 }

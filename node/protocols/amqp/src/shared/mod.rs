@@ -23,7 +23,7 @@ pub(crate) use process::Process;
 use crate::connection::GatewayState;
 use crate::declare::{OWNER_LABEL, Vhost};
 use crate::exception::{Exception, RESOURCE_LOCKED, Result};
-use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX};
+use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX, INBOX_BYTES};
 use crate::method;
 
 const HURRY_CHECK: Duration = Duration::from_millis(250);
@@ -43,6 +43,8 @@ pub(crate) struct ConnectionState {
     pub(crate) exclusive: Mutex<BTreeMap<String, bool>>,
     pub(crate) consumers: Arc<Semaphore>,
     pub(crate) transaction_bytes: Arc<Semaphore>,
+    /// The budget for requests that have been read but not processed.
+    pub(crate) inbox_bytes: Arc<Semaphore>,
     /// Cancelled once the connection stops reading requests.
     pub(crate) closing: CancellationToken,
     /// Cancelled once the client no longer waits for the responses to its remaining requests.
@@ -83,6 +85,7 @@ impl ConnectionState {
             exclusive: Mutex::default(),
             consumers: Arc::new(Semaphore::new(CONSUMERS_MAX)),
             transaction_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+            inbox_bytes: Arc::new(Semaphore::new(INBOX_BYTES as usize)),
             closing: CancellationToken::new(),
             client_left: CancellationToken::new(),
             hurried: Arc::default(),

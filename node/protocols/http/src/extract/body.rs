@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
 use super::caller::Owner;
+use crate::expiry::Expiry;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
@@ -78,6 +79,9 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         }
         let owner = head.extensions.get().map_or("", |Owner(name)| name);
         let (bytes, memory) = read_within_limits(body, MAX, owner, node).await?;
+        if let Some(expiry) = head.extensions.get::<Expiry>() {
+            expiry.check(node)?;
+        }
         Ok(Self {
             headers: head.headers,
             bytes,

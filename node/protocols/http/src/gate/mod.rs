@@ -22,6 +22,7 @@ use quorate_net::http::port::{Connection, Forwarded, SHORT_BYTES_MAX};
 use quorate_service::Target;
 use quorate_service::error::reason::Reason;
 
+use crate::expiry::{self, Expiry};
 use crate::forward::buffer_if_short;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
@@ -88,6 +89,9 @@ impl Gate {
     }
 
     async fn serve(&self, mut request: Request, next: Next) -> Result<Response> {
+        if let Some(shard) = expiry::shard_of_probe(&request) {
+            return Ok(Box::pin(expiry::answer_probe(&self.node, request, shard)).await);
+        }
         let path = request
             .extensions()
             .get::<MatchedPath>()
@@ -114,6 +118,10 @@ impl Gate {
         }
         request.extensions_mut().insert(target);
         if !self.node.is_follower(shard) {
+            if let Some(expiry) = Expiry::of(&request, shard) {
+                expiry.check(&self.node)?;
+                request.extensions_mut().insert(expiry);
+            }
             return Ok(next.run(request).await);
         }
         if is_local {
@@ -131,7 +139,7 @@ impl Gate {
         }
         // This node sends the `100 Continue` itself when it reads the body.
         request.headers_mut().remove(EXPECT);
-        match Box::pin(self.node.forward(request, shard)).await {
+        match Box::pin(expiry::forward(&self.node, request, shard)).await {
             Forwarded::Answered(response) => buffer_if_short(response.map(Body::new)).await,
             Forwarded::Kept(request) => Ok(next.run(request.map(Body::new)).await),
             Forwarded::Lost(lost) => Err(lost.into()),
