@@ -196,7 +196,8 @@ def test_a_deletion_behind_unread_responses_is_dropped_once_its_client_has_left(
 def test_a_removal_does_not_count_as_a_refused_call(node, client):
     client.channel.queue_purge(client.queue())
     status, metrics = node.request("GET", "/metrics")
-    assert status == 200 and b'reason="ABORTED"' not in metrics
+    assert status == 200
+    assert b'reason="ABORTED"' not in metrics
 
 
 @pytest.mark.full

@@ -21,11 +21,19 @@ const CLOCK_OF_HEADER: &str = "x-quorate-clock-of";
 /// An older leader ignores the header, so the request must be a harmless read.
 const CLOCK_PATH: &str = "/v1/cluster";
 
-fn is_removal(request: &Request) -> bool {
-    let action = request.uri().path().rsplit('/').next().unwrap_or_default();
-    request.method() == Method::DELETE
-        || request.method() == Method::POST
-            && ["purge", "seek", "discard", "redrive"].contains(&action)
+fn is_removal(method: &Method, path: &str) -> bool {
+    let Some(rest) = path
+        .strip_prefix("/v1/queues/")
+        .filter(|_| method == Method::POST)
+    else {
+        return method == Method::DELETE;
+    };
+    let mut segments = rest.split('/').skip(1);
+    match segments.next() {
+        Some("purge") => true,
+        Some("subscriptions") => matches!(segments.nth(1), Some("seek" | "parked")),
+        _ => false,
+    }
 }
 
 fn parse_clock(value: &HeaderValue) -> Option<(u64, u64)> {
@@ -42,7 +50,9 @@ fn header_from_node<'a>(request: &'a Request, name: &str) -> Option<&'a HeaderVa
 
 /// Sends a request to a shard's leader. A removal first gets an expiry by that leader's clock.
 pub async fn forward(node: &Node, mut request: Request, shard: u32) -> Forwarded {
-    if is_removal(&request) && header_from_node(&request, EXPIRES_HEADER).is_none() {
+    if is_removal(request.method(), request.uri().path())
+        && header_from_node(&request, EXPIRES_HEADER).is_none()
+    {
         let mut probe = Request::new(Body::empty());
         *probe.method_mut() = Method::HEAD;
         *probe.uri_mut() = Uri::from_static(CLOCK_PATH);
@@ -105,6 +115,34 @@ impl Expiry {
                 Reason::Overloaded,
                 "the request was delayed on its way to the leader, and had no effect",
             )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_does_not_make_a_request_a_removal() {
+        for (method, path, expected) in [
+            (Method::DELETE, "/v1/queues/a", true),
+            (Method::POST, "/v1/queues/a/purge", true),
+            (Method::POST, "/v1/queues/a/subscriptions/b/seek", true),
+            (
+                Method::POST,
+                "/v1/queues/a/subscriptions/b/parked/discard",
+                true,
+            ),
+            (Method::GET, "/v1/queues/a/subscriptions/b/parked", false),
+            (Method::POST, "/v1/publish/purge", false),
+            (
+                Method::POST,
+                "/v1/queues/purge/subscriptions/seek/receive",
+                false,
+            ),
+        ] {
+            assert_eq!(is_removal(&method, path), expected, "{method} {path}");
         }
     }
 }

@@ -118,11 +118,7 @@ impl Gate {
         }
         request.extensions_mut().insert(target);
         if !self.node.is_follower(shard) {
-            if let Some(expiry) = Expiry::of(&request, shard) {
-                expiry.check(&self.node)?;
-                request.extensions_mut().insert(expiry);
-            }
-            return Ok(next.run(request).await);
+            return self.serve_here(request, shard, next).await;
         }
         if is_local {
             let (head, _) = request.into_parts();
@@ -141,9 +137,19 @@ impl Gate {
         request.headers_mut().remove(EXPECT);
         match Box::pin(expiry::forward(&self.node, request, shard)).await {
             Forwarded::Answered(response) => buffer_if_short(response.map(Body::new)).await,
-            Forwarded::Kept(request) => Ok(next.run(request.map(Body::new)).await),
+            Forwarded::Kept(request) => self.serve_here(request.map(Body::new), shard, next).await,
             Forwarded::Lost(lost) => Err(lost.into()),
         }
+    }
+
+    /// Serves a request on this node. A follower must check the expiry too, since it may become the
+    /// leader while the request is served.
+    async fn serve_here(&self, mut request: Request, shard: u32, next: Next) -> Result<Response> {
+        if let Some(expiry) = Expiry::of(&request, shard) {
+            expiry.check(&self.node)?;
+            request.extensions_mut().insert(expiry);
+        }
+        Ok(next.run(request).await)
     }
 
     /// Checks the request's host and origin. Forwarded requests are exempt, because the follower
