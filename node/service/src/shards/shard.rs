@@ -99,7 +99,8 @@ impl Shard {
     /// The term in which this replica leads, and the replicated time in milliseconds.
     pub(crate) fn leader_clock(&self) -> Result<(u64, u64), Unavailable> {
         self.check_leader()?;
-        Ok((self.leadership.borrow().term, self.time.now_ms()))
+        let term = self.leadership.borrow().term;
+        Ok((term, self.time.now_ms()))
     }
 
     /// Fails with an error that names the leader, unless this node leads.
