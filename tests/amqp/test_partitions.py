@@ -1,6 +1,7 @@
 """Unchanged AMQP programs on a natively created queue with four partitions."""
 
 import json
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from string import ascii_lowercase
@@ -8,12 +9,12 @@ from string import ascii_lowercase
 import pytest
 from conformance.harness.common import until
 from pika.exceptions import UnroutableError
-from pika.spec import Basic, Channel
+from pika.spec import Basic, Channel, Queue
 
 from harness.broker import running
 from harness.client import Client, bodies, refused, unique, x
 from harness.stomp import Stomp
-from harness.wire import Wire, publish
+from harness.wire import Wire, method, publish
 
 LEASE_HEADERS = x(quorate_lease_headers=True)
 
@@ -243,6 +244,26 @@ def test_stomp_gets_its_receipts_while_a_partition_is_down(survivor):
     with closing(Stomp(survivor.stomp_port)) as client:
         for key in ascii_lowercase:
             client.send(f"/topic/q.{key}", "-")
+
+
+def test_stomp_declares_a_queue_while_a_partition_is_down(survivor):
+    with closing(Stomp(survivor.stomp_port)) as client:
+        client.send("/queue/q", "-")
+        client.call("BEGIN", transaction="t")
+        client.write("SEND", b"-", destination="/amq/queue/q", transaction="t")
+        client.call("COMMIT", transaction="t")
+
+
+def test_a_client_that_leaves_during_a_declaration_gives_up_its_deliveries(survivor):
+    with closing(Client(survivor.port)) as client, closing(Wire(survivor.port)) as wire:
+        client.publish(name := client.queue(), "a")
+        wire.open().call(Basic.Consume(queue=name))
+        wire.expect(Basic.Deliver)
+        wire.body()
+        wire.send(method(Queue.Declare(queue="q", passive=True)))
+        wire.socket.shutdown(socket.SHUT_WR)
+        assert "has left" in wire.expect(Channel.Close).reply_text
+        assert client.next(name).body == "a"
 
 
 def test_mqtt_is_confirmed_while_a_partition_is_down(survivor, mqtt):

@@ -243,12 +243,20 @@ impl Topology {
     async fn declare(&self, declare: &queue::Declare) -> Result<(String, (u32, u32))> {
         let shared = &self.shared;
         let counts = |queue: DeclaredQueue| (message_count_of(&queue), queue.consumers);
+        // With `nowait`, nobody reads the counts, so do not wait for a partition that is down.
+        let reader = match declare.nowait {
+            true => shared.vhost.first_partition(),
+            false => shared.vhost.client.clone(),
+        };
         let name = match declare.queue.as_str() {
             REPLY_TO => return Ok((REPLY_TO.into(), (0, 1))),
             // An RPC server declares the reply queue to check whether its client is still waiting.
             name if declare.passive || name.starts_with(REPLY_TO) => {
                 let name = self.resolve_queue_name(name)?;
-                return Ok((name.into(), counts(shared.use_queue(name).await?)));
+                return Ok((
+                    name.into(),
+                    counts(shared.use_queue_via(&reader, name).await?),
+                ));
             }
             "" => shared.unique_name("amq.gen-"),
             name if name.starts_with("amq.") => {
@@ -268,7 +276,7 @@ impl Topology {
             kind: None,
             owner,
         };
-        let mut declared = spec.declare(&shared.vhost).await;
+        let mut declared = spec.declare_via(&shared.vhost, &reader).await;
         if declared
             .as_ref()
             .is_err_and(|why| why.code == RESOURCE_LOCKED)
@@ -277,7 +285,7 @@ impl Topology {
                 .process
                 .delete_stale_queue(&shared.vhost, &spec.name)
                 .await;
-            declared = spec.declare(&shared.vhost).await;
+            declared = spec.declare_via(&shared.vhost, &reader).await;
         }
         let queue = declared?;
         if let Some(queue) = queue.as_ref().filter(|_| declare.exclusive) {

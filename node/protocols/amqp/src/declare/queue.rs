@@ -127,8 +127,17 @@ impl QueueSpec {
     /// Creates the queue, or checks that the existing one is equivalent. Returns `None` if the
     /// queue has already expired again.
     pub(crate) async fn declare(&self, vhost: &Vhost) -> Result<Option<DeclaredQueue>> {
+        self.declare_via(vhost, &vhost.client).await
+    }
+
+    /// Like [`Self::declare`], but the queue's counts cover only the partitions of `reader`.
+    pub(crate) async fn declare_via(
+        &self,
+        vhost: &Vhost,
+        reader: &quorate_client::Client,
+    ) -> Result<Option<DeclaredQueue>> {
         let topology = vhost.client.topology();
-        let find = async || vhost.if_exists(topology.queue(&self.name).await);
+        let find = async || vhost.if_exists(reader.topology().queue(&self.name).await);
         vhost.refresh_format().await?;
         let (current, stored) = futures::try_join!(find(), vhost.stored_policies())?;
         let (new, options) = self.resolve(vhost, &stored)?;

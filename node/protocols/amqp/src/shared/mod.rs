@@ -166,7 +166,12 @@ impl ConnectionState {
 
     /// Like [`Self::queue`], but counts as use of the queue and renews its expiry.
     pub(crate) async fn use_queue(&self, name: &str) -> Result<DeclaredQueue> {
-        let queue = self.queue(name).await?;
+        self.use_queue_via(&self.vhost.client, name).await
+    }
+
+    /// Like [`Self::use_queue`], but asks through `client`; see [`Self::queue_via`].
+    pub(crate) async fn use_queue_via(&self, client: &Client, name: &str) -> Result<DeclaredQueue> {
+        let queue = self.queue_via(client, name).await?;
         let is_renewed = self.exclusive.lock().get(name) == Some(&true);
         if queue.options.expires.is_some() && queue.consumers == 0 && !is_renewed {
             self.vhost
