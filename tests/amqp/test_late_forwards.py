@@ -2,6 +2,7 @@
 
 import http.client
 import socket
+import struct
 import threading
 import time
 from contextlib import ExitStack, closing, suppress
@@ -65,7 +66,9 @@ class Network:
 class RelayedNode(Gateway):
     def __init__(self, home, name, network, server):
         self.advertised = f"127.0.0.1:{server.getsockname()[1]}"
-        super().__init__(home, name, ["--advertise-peer-addr", self.advertised])
+        kafka = next(cluster.ADDRESSES)
+        self.kafka_port = int(kafka.split(":")[1])
+        super().__init__(home, name, ["--advertise-peer-addr", self.advertised, "--kafka-addr", kafka])
         port = int(self.peer.split(":")[1])
         threading.Thread(target=network.relay, args=(server, port), daemon=True).start()
 
@@ -131,3 +134,30 @@ def test_a_delayed_http_removal_does_not_remove_newer_messages(relayed):
             network.released.set()
         assert b"delayed on its way" in old.getresponse().read()
         assert client.drain(queue) == "abc"
+
+
+def test_a_delayed_kafka_deletion_does_not_remove_newer_messages(relayed):
+    network, nodes = relayed
+    leader, follower = roles(nodes)
+    address = ("127.0.0.1", follower.kafka_port)
+    with closing(Client(leader.port)) as client, socket.create_connection(address, PATIENCE) as old:
+        queue = client.queue()
+        # DeleteTopics, version 1, without a client id.
+        request = (
+            struct.pack(">hhihih", 20, 1, 0, -1, 1, len(queue)) + queue.encode() + struct.pack(">i", 5000)
+        )
+        frame = struct.pack(">i", len(request)) + request
+        time.sleep(0.5)
+        network.hold(queue, 0)
+        try:
+            old.sendall(frame)
+            assert network.held.wait(PATIENCE)
+            time.sleep(1.2)
+            client.publish(queue, "abc")
+        finally:
+            network.released.set()
+        assert old.recv(4096)
+        assert client.drain(queue) == "abc"
+        old.sendall(frame)
+        assert old.recv(4096)
+        assert not client.exists(queue)

@@ -6,12 +6,12 @@ from contextlib import closing, contextmanager
 
 import pytest
 from conformance.harness.common import PATIENCE, until
-from pika.spec import Basic, Channel, Queue
+from pika.spec import Basic, Channel, Queue, Tx
 
 from harness.client import Client, unique
 from harness.mqtt import letters
 from harness.mqtt_packets import Message, encode_connect, publish_head
-from harness.wire import Wire, method
+from harness.wire import Wire, method, publish
 
 KEPT = {"clean": False, "session_expiry": 3600}
 
@@ -209,3 +209,17 @@ def test_deletions_that_fill_the_inbox_stop_after_their_client_has_left(node, cl
     client.publish(queue, "a")
     time.sleep(1)
     assert client.drain(queue) == "a"
+
+
+def test_a_connection_ends_if_its_client_leaves_while_a_commit_and_a_consumer_wait(trio):
+    leader = trio.leader()
+    with closing(Client(leader.port)) as client, closing(Wire(leader.port)) as wire:
+        queue = client.queue()
+        wire.open().call(Basic.Consume(queue=client.queue()))
+        wire.call(Tx.Select())
+        with trio.without_quorum(leader):
+            wire.send(publish(queue, b"a") + method(Tx.Commit()))
+            wire.socket.shutdown(socket.SHUT_WR)
+            assert "has left" in wire.expect(Channel.Close).reply_text
+            assert wire.input.read() == b""
+        trio.heal()

@@ -254,6 +254,11 @@ def test_stomp_declares_a_queue_while_a_partition_is_down(survivor):
         client.call("COMMIT", transaction="t")
 
 
+def test_a_queue_can_be_bound_while_a_partition_is_down(survivor):
+    with closing(Wire(survivor.port)) as wire:
+        wire.open().call(Queue.Bind(queue="q", exchange="amq.direct", routing_key="q"))
+
+
 def test_a_client_that_leaves_during_a_declaration_gives_up_its_deliveries(survivor):
     with closing(Client(survivor.port)) as client, closing(Wire(survivor.port)) as wire:
         client.publish(name := client.queue(), "a")

@@ -108,7 +108,7 @@ impl Transaction {
         // expire instead.
         let ends_mqtt_session = |put: &v1::Put| put.delete && put.key.starts_with(SESSION_PREFIX);
         let transacting = async {
-            if publish.is_empty() && put.iter().any(ends_mqtt_session) {
+            if put.iter().any(ends_mqtt_session) {
                 return Box::pin(self.core.calls.remove_with_long_timeout(parts.clone())).await;
             }
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {

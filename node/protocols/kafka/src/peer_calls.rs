@@ -11,7 +11,7 @@ use quorate_service::logs::{Gateway, GroupOffset, OpenTransaction};
 use quorate_service::{Context, FIRST, Target};
 
 use crate::caller::Caller;
-use crate::cluster::calls::{Answer, Call, Ends, Kind, Marks, Names, Topics, Widen};
+use crate::cluster::calls::{Answer, Call, Ends, Expiry, Kind, Marks, Names, Topics, Widen};
 use crate::connection::dispatch;
 use crate::fault::Fault;
 use crate::state::GatewayState;
@@ -65,7 +65,14 @@ fn execute(gateway: Arc<GatewayState>, call: Call) -> BoxFuture<'static, Result<
             ..
         } = Login::clone(&caller.login);
         let service = &gateway.service;
+        if call.expiry.is_some_and(|it| !it.is_valid(service)) {
+            return Err(Code::RequestTimedOut.into());
+        }
         match call.kind.ok_or(Code::UnsupportedVersion)? {
+            Kind::Expiry(shard) => {
+                let expiry = Expiry::issue(service, shard).ok_or(Code::NotLeaderOrFollower)?;
+                return Ok(expiry.encode_to_vec().into());
+            }
             Kind::Hello(()) => return Ok(gateway.brokers.hello().encode_to_vec().into()),
             Kind::Request(frame) => {
                 let (head, body) =

@@ -9,12 +9,10 @@ mod transaction;
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm, tx};
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio_util::sync::CancellationToken;
 
 use consumers::Consumers;
 pub(crate) use deletion::Arrival;
@@ -36,16 +34,6 @@ use crate::shared::ConnectionState;
 
 /// The response to a method, or `None` if the client asked for none.
 type Answer = Result<Option<AMQPClass>>;
-
-/// How long a declaration or binding may still wait for the cluster after its client has left.
-/// Meanwhile the connection holds its slot and its unacknowledged messages.
-const ABANDONED_AFTER: Duration = Duration::from_secs(5);
-
-async fn wait_until_abandoned(client_left: CancellationToken) -> Exception {
-    client_left.cancelled().await;
-    tokio::time::sleep(ABANDONED_AFTER).await;
-    PRECONDITION_FAILED.with("the client has left, and the cluster has not answered")
-}
 
 pub(crate) struct Channel {
     id: u16,
@@ -83,7 +71,7 @@ impl Channel {
         let served = self.serve(&mut inbox).await;
         let flushed = self.publisher.flush().await;
         self.transaction = None;
-        self.consumers.close().await;
+        let _ = Box::pin(self.shared.unless_abandoned(self.consumers.close())).await;
         if let Err(why) = flushed.and(served) {
             self.fail(why);
         }
@@ -206,16 +194,11 @@ impl Channel {
 
     async fn handle_unless_late(&mut self, method: AMQPClass) -> Answer {
         let deadline = deletion::is_deletion(&method).then(|| self.delays.deadline(&self.shared));
-        let client_left = matches!(method, AMQPClass::Queue(_) | AMQPClass::Exchange(_))
-            .then(|| self.shared.client_left.clone());
-        let handle = self.handle_method(method);
+        let shared = Arc::clone(&self.shared);
+        let handle = Box::pin(self.handle_method(method));
         let answer = match deadline {
-            Some(deadline) => deadline.run(Box::pin(handle)).await,
-            None => tokio::select! {
-                biased;
-                answer = handle => answer,
-                Some(why) = OptionFuture::from(client_left.map(wait_until_abandoned)) => Err(why),
-            },
+            Some(deadline) => deadline.run(handle).await,
+            None => shared.unless_abandoned(handle).await.flatten(),
         };
         self.delays.end_method();
         answer

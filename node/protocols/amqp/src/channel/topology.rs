@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use amq_protocol::protocol::{exchange, queue};
 use amq_protocol::types::{FieldTable, ShortString};
-use quorate_client::{Binding, DeclaredQueue, Error, NewQueue, QueueOptions, Reason};
+use quorate_client::{Binding, Client, DeclaredQueue, Error, NewQueue, QueueOptions, Reason};
 
 use super::{Answer, unexpected_method};
 use crate::declare::{ExchangeSpec, QueueSpec, Vhost, binding};
@@ -214,7 +214,11 @@ impl Topology {
             }
             Delete(delete) => {
                 let name = self.resolve_queue_name(delete.queue.as_str())?;
-                let message_count = self.find_queue(name).await?.as_ref().map(message_count_of);
+                let message_count = self
+                    .find_queue(&vhost.client, name)
+                    .await?
+                    .as_ref()
+                    .map(message_count_of);
                 if message_count.is_some() {
                     self.map_delete_result(
                         &vhost.describe("queue", name),
@@ -320,14 +324,18 @@ impl Topology {
         Ok(name)
     }
 
-    async fn find_queue(&self, name: &str) -> Result<Option<DeclaredQueue>> {
-        self.shared.queue(name).await.map(Some).or_else(|why| {
-            if why.code == NOT_FOUND {
-                Ok(None)
-            } else {
-                Err(why)
-            }
-        })
+    async fn find_queue(&self, reader: &Client, name: &str) -> Result<Option<DeclaredQueue>> {
+        self.shared
+            .queue_via(reader, name)
+            .await
+            .map(Some)
+            .or_else(|why| {
+                if why.code == NOT_FOUND {
+                    Ok(None)
+                } else {
+                    Err(why)
+                }
+            })
     }
 
     async fn queue_binding(
@@ -336,7 +344,8 @@ impl Topology {
         arguments: &FieldTable,
     ) -> Result<quorate_client::Binding> {
         let name = self.resolve_queue_name(queue.as_str())?;
-        self.find_queue(name).await?;
+        self.find_queue(&self.shared.vhost.first_partition(), name)
+            .await?;
         let key = if queue.is_empty() && key.is_empty() {
             name
         } else {

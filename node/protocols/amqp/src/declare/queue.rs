@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{DeclaredQueue, NewQueue, QueueOptions};
+use quorate_client::{Client, DeclaredQueue, NewQueue, QueueOptions};
 use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
 use quorate_terms::names::is_queue_name;
 use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, STRATEGY_LABEL};
@@ -134,7 +134,7 @@ impl QueueSpec {
     pub(crate) async fn declare_via(
         &self,
         vhost: &Vhost,
-        reader: &quorate_client::Client,
+        reader: &Client,
     ) -> Result<Option<DeclaredQueue>> {
         let topology = vhost.client.topology();
         let find = async || vhost.if_exists(reader.topology().queue(&self.name).await);

@@ -22,10 +22,12 @@ pub(crate) use process::Process;
 
 use crate::connection::GatewayState;
 use crate::declare::{OWNER_LABEL, Vhost};
-use crate::exception::{Exception, RESOURCE_LOCKED, Result};
+use crate::exception::{Exception, PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX, INBOX_BYTES};
 use crate::method;
 
+/// How long a request may still wait for the cluster after its client has left.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 const HURRY_CHECK: Duration = Duration::from_millis(250);
 
 pub(crate) struct ConnectionState {
@@ -113,6 +115,22 @@ impl ConnectionState {
             && !self.memory.are_publishers_waiting()
         {
             tokio::time::sleep(HURRY_CHECK).await;
+        }
+    }
+
+    /// Runs `work`, but gives up if it still waits a while after the client has left. With a shard
+    /// down, the connection would otherwise keep its slot and its deliveries until that returns.
+    pub(crate) async fn unless_abandoned<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let abandoned = async {
+            self.client_left.cancelled().await;
+            tokio::time::sleep(ABANDONED_AFTER).await;
+        };
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            () = abandoned => {
+                Err(PRECONDITION_FAILED.with("the client has left, and the cluster has not answered"))
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use quorate_machine::command::Mark;
+use quorate_service::Service;
 use quorate_service::access::credentials::{Credentials, Secret};
 
 use crate::fault::Fault;
@@ -25,7 +26,9 @@ pub(crate) struct Call {
     secret: Option<String>,
     #[prost(bytes = "bytes", optional, tag = "5")]
     scram_key: Option<Bytes>,
-    #[prost(oneof = "Kind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
+    #[prost(message, optional, tag = "6")]
+    pub(crate) expiry: Option<Expiry>,
+    #[prost(oneof = "Kind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19")]
     pub(crate) kind: Option<Kind>,
 }
 
@@ -63,6 +66,36 @@ pub(crate) enum Kind {
     /// Reports transactions that are open in a partition, for their coordinator to resolve.
     #[prost(message, tag = "18")]
     Resolve(Marks),
+    /// Asks this shard's leader for the [`Expiry`] of a removal that is about to be sent.
+    #[prost(uint32, tag = "19")]
+    Expiry(u32),
+}
+
+/// The term in which a call may take effect, and until when, by the clock of the shard's leader.
+#[derive(Clone, Copy, prost::Message)]
+pub(crate) struct Expiry {
+    #[prost(uint32, tag = "1")]
+    shard: u32,
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    #[prost(uint64, tag = "3")]
+    at_ms: u64,
+}
+
+impl Expiry {
+    const LIFETIME_MS: u64 = 1000;
+
+    /// Returns `None` unless this node leads the shard.
+    pub(crate) fn issue(service: &Service, shard: u32) -> Option<Self> {
+        let (term, now_ms) = service.leader_clock_of(shard)?;
+        let at_ms = now_ms + Self::LIFETIME_MS;
+        Some(Self { shard, term, at_ms })
+    }
+
+    pub(crate) fn is_valid(self, service: &Service) -> bool {
+        let clock = service.leader_clock_of(self.shard);
+        clock.is_some_and(|(term, now_ms)| term == self.term && now_ms <= self.at_ms)
+    }
 }
 
 #[derive(Clone, prost::Message)]

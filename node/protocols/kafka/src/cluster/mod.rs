@@ -125,6 +125,22 @@ pub(crate) async fn forward(caller: &Caller, shard: u32, frame: Bytes) -> Result
     call_for_client(caller, shard, Kind::Request(frame)).await
 }
 
+/// Like [`forward`], with an expiry. If the network held a removal up, it could otherwise run after
+/// its client had repeated it and produced again.
+pub(crate) async fn forward_removal(
+    caller: &Caller,
+    shard: u32,
+    frame: Bytes,
+) -> Result<Bytes, Fault> {
+    let mut call = Call::new(&caller.login, Kind::Request(frame));
+    call.expiry = match call_for_client(caller, shard, Kind::Expiry(shard)).await {
+        // An older leader has no expiry.
+        Err(fault) if fault.code == Code::UnsupportedVersion => None,
+        answer => Some(decode(answer?)?),
+    };
+    call_leader(caller.service(), shard, call, CALL_TIMEOUT).await
+}
+
 pub(crate) async fn check_login(caller: &Caller) -> Result<(), Fault> {
     call_for_client(caller, FIRST, Kind::Login(()))
         .await

@@ -186,10 +186,14 @@ pub(crate) async fn handle(
     };
     // If forwarding fails, fall through to the local handler. It reports that this node is not the
     // leader, in the response format of this request type.
-    if let Some((shard, frame)) = shard.zip(frame)
-        && let Ok(answer) = cluster::forward(caller, shard, frame).await
-    {
-        return charge_response(caller, answer);
+    if let Some((shard, frame)) = shard.zip(frame) {
+        let forwarded = match head.key {
+            ApiKey::DeleteTopics => Box::pin(cluster::forward_removal(caller, shard, frame)).await,
+            _ => cluster::forward(caller, shard, frame).await,
+        };
+        if let Ok(answer) = forwarded {
+            return charge_response(caller, answer);
+        }
     }
     let response = run(caller, head, body)?
         .await
