@@ -176,30 +176,24 @@ def test_a_policy_that_a_partitioned_queue_refuses_applies_to_others(node, clien
     assert [client.ready(name) for name in names] == [2, 2, 1, 1]
 
 
+def prepare_outage(cluster):
+    """Creates `q`, which takes the topics `q/+`. Returns one replica of partition 1, and the others."""
+    cli = cluster.nodes[0].cli
+    cli("queue", "create", "q", "--partitions", "2", "--topic", "q/+", "--key-level", "2", "--timeout", "60s")
+    cli("cluster", "rebalance", "--pause")
+    for letter in "ab":
+        cli("publish", "q", letter, "--partition", "0")
+    hosts = json.loads(cli("shard", "list", "-o", "json").splitlines()[1])["nodes"]
+    survivor, *others = (node for node in cluster.nodes if node.name in hosts)
+    return survivor, others
+
+
 @pytest.fixture(scope="module")
 def survivor():
-    """A node of a cluster whose queue `q` takes the topics `q/+`, and has lost partition 1."""
+    """A node of a cluster whose queue `q` has lost partition 1."""
     # Shard 0 has five voters, and survives the loss of two replicas of the other shard.
     with running(5) as cluster:
-        cli = cluster.nodes[0].cli
-        cli(
-            "queue",
-            "create",
-            "q",
-            "--partitions",
-            "2",
-            "--topic",
-            "q/+",
-            "--key-level",
-            "2",
-            "--timeout",
-            "60s",
-        )
-        cli("cluster", "rebalance", "--pause")
-        for letter in "ab":
-            cli("publish", "q", letter, "--partition", "0")
-        hosts = json.loads(cli("shard", "list", "-o", "json").splitlines()[1])["nodes"]
-        survivor, *lost = (node for node in cluster.nodes if node.name in hosts)
+        survivor, lost = prepare_outage(cluster)
         for node in lost:
             node.kill()
         yield survivor
@@ -252,6 +246,33 @@ def test_stomp_declares_a_queue_while_a_partition_is_down(survivor):
         client.call("BEGIN", transaction="t")
         client.write("SEND", b"-", destination="/amq/queue/q", transaction="t")
         client.call("COMMIT", transaction="t")
+
+
+def test_a_client_that_leaves_behind_a_full_inbox_gives_up_its_deliveries(survivor):
+    with closing(Client(survivor.port)) as client, closing(Wire(survivor.port)) as wire:
+        client.publish(name := client.queue(), "a")
+        wire.open().call(Basic.Consume(queue=name))
+        wire.expect(Basic.Deliver)
+        wire.body()
+        wire.send(method(Queue.Declare(queue="q", passive=True)) + publish("none", bytes(1 << 20)) * 8)
+        wire.close()
+        assert client.next(name).body == "a"
+
+
+def test_a_delivery_from_a_partition_that_is_down_blocks_no_other_request():
+    with running(5) as cluster:
+        survivor, lost = prepare_outage(cluster)
+        survivor.cli("publish", "q", "c", "--partition", "1")
+        with closing(Wire(survivor.port)) as wire:
+            wire.open().call(Basic.Consume(queue="q", consumer_tag="c"))
+            for _ in "abc":
+                last = wire.expect(Basic.Deliver)
+                wire.body()
+            for node in lost:
+                node.kill()
+            wire.call(Basic.Cancel("c"))
+            wire.send(method(Basic.Ack(last.delivery_tag, multiple=True)))
+            wire.call(Basic.Qos())
 
 
 def test_a_queue_can_be_bound_while_a_partition_is_down(survivor):

@@ -36,3 +36,9 @@ pub const CLUSTER_TIMEOUT: Duration = Duration::from_secs(300);
 pub const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// How long an exclusive queue remains after the node that served its connection has died.
 pub const EXCLUSIVE_EXPIRY: Duration = Duration::from_secs(60);
+/// How long a request may still wait for the cluster after its client has left.
+pub const ABANDONED_WAIT: Duration = Duration::from_secs(5);
+/// The same for unconfirmed publishes, which some clients send just before they leave.
+pub const ABANDONED_PUBLISH_WAIT: Duration = Duration::from_secs(30);
+/// How long a request waits for work in a partition that it does not need. This covers an election.
+pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);

@@ -133,8 +133,12 @@ async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened
             (false, None)
         }
     };
-    Box::pin(session.deliveries.close()).await;
-    Box::pin(session.stored.close(discard_will, expiry_seconds)).await;
+    let close = async {
+        Box::pin(session.deliveries.close()).await;
+        Box::pin(session.stored.close(discard_will, expiry_seconds)).await;
+    };
+    // The connection holds its slot meanwhile, so an outage must not delay each step in turn.
+    let _ = timeout(CLUSTER_TIMEOUT, close).await;
 }
 
 /// Serves an open connection. Returns once the connection has ended and the client's last packets

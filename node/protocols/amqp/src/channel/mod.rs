@@ -27,7 +27,7 @@ use crate::declare::Arguments;
 use crate::exception::{
     COMMAND_INVALID, Exception, NOT_IMPLEMENTED, PRECONDITION_FAILED, Result, method_ids,
 };
-use crate::limits::OUTBOX_BYTES_MAX;
+use crate::limits::{ABANDONED_PUBLISH_WAIT, ABANDONED_WAIT, OUTBOX_BYTES_MAX};
 use crate::message::REPLY_TO;
 use crate::method;
 use crate::shared::ConnectionState;
@@ -69,9 +69,16 @@ impl Channel {
     /// The channel's task: processes requests until the sender of `inbox` is dropped.
     pub(crate) async fn run(mut self, mut inbox: UnboundedReceiver<Command>) {
         let served = self.serve(&mut inbox).await;
-        let flushed = self.publisher.flush().await;
+        let flush = self
+            .shared
+            .unless_abandoned(ABANDONED_PUBLISH_WAIT, self.publisher.flush());
+        let flushed = Box::pin(flush).await.flatten();
         self.transaction = None;
-        let _ = Box::pin(self.shared.unless_abandoned(self.consumers.close())).await;
+        let _ = Box::pin(
+            self.shared
+                .unless_abandoned(ABANDONED_WAIT, self.consumers.close()),
+        )
+        .await;
         if let Err(why) = flushed.and(served) {
             self.fail(why);
         }
@@ -198,14 +205,21 @@ impl Channel {
         let handle = Box::pin(self.handle_method(method));
         let answer = match deadline {
             Some(deadline) => deadline.run(handle).await,
-            None => shared.unless_abandoned(handle).await.flatten(),
+            None => shared
+                .unless_abandoned(ABANDONED_WAIT, handle)
+                .await
+                .flatten(),
         };
         self.delays.end_method();
         answer
     }
 
     async fn handle_method(&mut self, method: AMQPClass) -> Answer {
-        self.consumers.await_settles().await;
+        match method {
+            // STOMP turns the response to `channel.flow` into a receipt for the earlier settles.
+            AMQPClass::Channel(_) | AMQPClass::Tx(_) => self.consumers.await_settles().await,
+            _ => self.consumers.await_settles_unless_down().await,
+        }
         match method {
             AMQPClass::Exchange(method) => self.topology.handle_exchange(method).await,
             AMQPClass::Queue(method) => self.topology.handle_queue(method).await,

@@ -149,7 +149,7 @@ impl Dispatcher {
             stored = partial.store(&self.shared.memory, has_others.then_some(&mut self.interleaving)) => {
                 stored.map_err(Exception::from)?
             }
-            () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
+            () = self.shared.outbox.probe_until_failed() => return Err(End::Lost),
         };
         let Some(message) = message else {
             return Ok(None);
@@ -362,7 +362,7 @@ impl Dispatcher {
                 tokio::select! {
                     biased;
                     Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,
-                    () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
+                    () = self.shared.outbox.probe_until_failed() => return Err(End::Lost),
                 }
             }
         };

@@ -26,8 +26,6 @@ use crate::exception::{Exception, PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX, INBOX_BYTES};
 use crate::method;
 
-/// How long a request may still wait for the cluster after its client has left.
-const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 const HURRY_CHECK: Duration = Duration::from_millis(250);
 
 pub(crate) struct ConnectionState {
@@ -118,12 +116,16 @@ impl ConnectionState {
         }
     }
 
-    /// Runs `work`, but gives up if it still waits a while after the client has left. With a shard
+    /// Runs `work`, but gives up if it still waits `limit` after the client has left. With a shard
     /// down, the connection would otherwise keep its slot and its deliveries until that returns.
-    pub(crate) async fn unless_abandoned<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+    pub(crate) async fn unless_abandoned<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> Result<T> {
         let abandoned = async {
             self.client_left.cancelled().await;
-            tokio::time::sleep(ABANDONED_AFTER).await;
+            tokio::time::sleep(limit).await;
         };
         tokio::select! {
             biased;

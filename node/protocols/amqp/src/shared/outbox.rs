@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use amq_protocol::protocol::AMQPClass;
 use tokio::io::AsyncWrite;
+use tokio::time::timeout;
 
 use crate::limits::FRAME_BYTES_MAX;
 use crate::wire::frame;
@@ -17,6 +18,8 @@ struct Tuning {
     frame_max: u32,
     heartbeat: Duration,
 }
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Writes a channel's output in another protocol. If a method returns [`ControlFlow::Break`], the
 /// connection ends once the bytes appended so far are sent.
@@ -104,11 +107,27 @@ impl Outbox {
 
     /// Writes frames and heartbeats.
     pub(crate) async fn write(&self, io: impl AsyncWrite + Unpin) -> io::Result<()> {
-        let encoder = self.encoder.as_ref();
-        let heartbeat = encoder.map_or(frame::HEARTBEAT, |it| it.heartbeat());
         self.bytes
-            .write(io, || self.heartbeat() / 2, heartbeat)
+            .write(io, || self.heartbeat() / 2, self.heartbeat_bytes())
             .await
+    }
+
+    /// Returns once the client is gone, while its socket is not read. Only a failed write shows
+    /// that, so this sends heartbeats even if the client has switched them off.
+    pub(crate) async fn probe_until_failed(&self) {
+        while timeout(PROBE_INTERVAL, self.wait_until_failed())
+            .await
+            .is_err()
+        {
+            if self.backlog() == 0 {
+                self.add(|out| out.extend_from_slice(self.heartbeat_bytes()));
+            }
+        }
+    }
+
+    fn heartbeat_bytes(&self) -> &'static [u8] {
+        let encoder = self.encoder.as_ref();
+        encoder.map_or(frame::HEARTBEAT, |it| it.heartbeat())
     }
 }
 

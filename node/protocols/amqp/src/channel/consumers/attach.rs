@@ -8,10 +8,12 @@ use amq_protocol::types::ShortString;
 use quorate_client::{Outcome, Reason};
 use quorate_terms::limits::{CONSUMER_LABEL_BYTES_MAX, CREDIT_MAX};
 use tokio::time::Instant;
+use tokio::time::timeout;
 
 use super::{Consumers, Source, State};
 use crate::declare::{Arguments, Consuming};
 use crate::exception::{ACCESS_REFUSED, NOT_ALLOWED, PRECONDITION_FAILED, Result};
+use crate::limits::OUTAGE_WAIT;
 use crate::limits::{CONSUMERS_MAX, NO_ACK_PREFETCH, PREFETCH_BYTES};
 use crate::message::REPLY_TO;
 use crate::wire::table::string;
@@ -153,9 +155,9 @@ impl Consumers {
         if source.held > 0 {
             source.session.set_credit(0);
             source.release_untaken();
-            source.session.retire().await;
+            let _ = timeout(OUTAGE_WAIT, source.session.retire()).await;
         }
-        self.await_settles().await;
+        self.await_settles_unless_down().await;
     }
 
     /// Detaches the sessions of cancelled consumers and of `basic.get`, once they hold no
@@ -279,7 +281,9 @@ impl Source {
     async fn detach(self) {
         if self.is_dirty {
             self.session.set_credit(0);
+            drop(self.session.settled().await);
         }
-        drop(self.session.detach().await);
+        // In a partition that is down, the session expires instead.
+        drop(timeout(OUTAGE_WAIT, self.session.detach()).await);
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct Consumers {
     /// The id of the source (consumer session) that delivered last, for round-robin delivery.
     served_last: u64,
     detaching: JoinSet<()>,
+    /// Whether the last limited wait for settles timed out.
+    has_stuck_settles: bool,
     /// The id of the source that consumes direct reply-to messages.
     replies: Option<u64>,
     /// Unacknowledged deliveries, by delivery tag.
@@ -103,6 +105,7 @@ impl Consumers {
             last_source: 0,
             served_last: 0,
             detaching: JoinSet::new(),
+            has_stuck_settles: false,
             replies: None,
             unacked: BTreeMap::new(),
             last_tag: 0,

@@ -2,10 +2,12 @@
 
 use quorate_client::{Outcome, Transaction};
 use quorate_terms::limits::SETTLE_RANGES_MAX;
+use tokio::time::timeout;
 
 use super::{Consumers, Held};
 use crate::channel::request::Settlement;
 use crate::exception::{PRECONDITION_FAILED, Result};
+use crate::limits::OUTAGE_WAIT;
 
 const REJECTED: &str = "rejected";
 
@@ -87,12 +89,21 @@ impl Consumers {
     pub(crate) async fn await_settles(&mut self) {
         self.acknowledge_written(self.shared.outbox.written_bytes());
         self.end_finished_sessions(false);
-        for source in self.sources.values_mut() {
-            if std::mem::take(&mut source.is_dirty) {
-                drop(source.session.settled().await);
-            }
+        for source in self.sources.values_mut().filter(|it| it.is_dirty) {
+            drop(source.session.settled().await);
+            source.is_dirty = false;
         }
         while self.detaching.join_next().await.is_some() {}
+    }
+
+    /// Like [`Self::await_settles`], for a request whose response promises nothing about them. A
+    /// settle in a partition that is down delays only the first such request for long.
+    pub(crate) async fn await_settles_unless_down(&mut self) {
+        let limit = match self.has_stuck_settles {
+            true => OUTAGE_WAIT / 20,
+            false => OUTAGE_WAIT,
+        };
+        self.has_stuck_settles = timeout(limit, self.await_settles()).await.is_err();
     }
 
     pub(crate) fn has_deferred_ack_or_reject(&self) -> bool {
