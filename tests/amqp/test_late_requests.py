@@ -8,6 +8,7 @@ import pytest
 from conformance.harness.common import PATIENCE, until
 from pika.spec import Basic, Channel, Queue, Tx
 
+from harness.broker import running
 from harness.client import Client, unique
 from harness.mqtt import letters
 from harness.mqtt_packets import Message, encode_connect, publish_head
@@ -223,3 +224,16 @@ def test_a_connection_ends_if_its_client_leaves_while_a_commit_and_a_consumer_wa
             assert "has left" in wire.expect(Channel.Close).reply_text
             assert wire.input.read() == b""
         trio.heal()
+
+
+@pytest.mark.full
+def test_the_connections_of_clients_that_leave_during_an_outage_end(mqtt):
+    with running(3) as cluster:
+        leader = cluster.leader()
+        device, wire = mqtt(via=leader), Wire(leader.port).open()
+        with cluster.without_quorum(leader), closing(wire):
+            wire.send(publish("q", b"a") + method(Basic.Qos()))
+            wire.socket.shutdown(socket.SHUT_WR)
+            device.disconnect()
+            assert "has left" in wire.expect(Channel.Close).reply_text
+            assert wire.input.read() == b""

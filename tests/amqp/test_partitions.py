@@ -13,7 +13,7 @@ from pika.spec import Basic, Channel, Queue
 
 from harness.broker import running
 from harness.client import Client, bodies, refused, unique, x
-from harness.stomp import Stomp
+from harness.stomp import RefusedError, Stomp
 from harness.wire import Wire, method, publish
 
 LEASE_HEADERS = x(quorate_lease_headers=True)
@@ -263,16 +263,24 @@ def test_a_delivery_from_a_partition_that_is_down_blocks_no_other_request():
     with running(5) as cluster:
         survivor, lost = prepare_outage(cluster)
         survivor.cli("publish", "q", "c", "--partition", "1")
-        with closing(Wire(survivor.port)) as wire:
+        survivor.cli("queue", "create", "r", "--partitions", "2", "--timeout", "60s")
+        survivor.cli("publish", "r", "d", "--partition", "1")
+        with closing(Wire(survivor.port)) as wire, closing(Stomp(survivor.stomp_port)) as worker:
+            worker.subscribe("/amq/queue/r", ack="client")
+            [held] = worker.receive()
             wire.open().call(Basic.Consume(queue="q", consumer_tag="c"))
             for _ in "abc":
                 last = wire.expect(Basic.Deliver)
                 wire.body()
             for node in lost:
                 node.kill()
+            worker.write("ACK", id=held.headers["ack"], receipt="r")
             wire.call(Basic.Cancel("c"))
             wire.send(method(Basic.Ack(last.delivery_tag, multiple=True)))
             wire.call(Basic.Qos())
+            wire.call(Channel.Close(200, "", 0, 0))
+            with pytest.raises(RefusedError, match="delivered again"):
+                worker.read()
 
 
 def test_a_queue_can_be_bound_while_a_partition_is_down(survivor):

@@ -38,7 +38,7 @@ pub const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub const EXCLUSIVE_EXPIRY: Duration = Duration::from_secs(60);
 /// How long a request may still wait for the cluster after its client has left.
 pub const ABANDONED_WAIT: Duration = Duration::from_secs(5);
-/// The same for unconfirmed publishes, which some clients send just before they leave.
+/// The same for all remaining requests together. Some clients publish just before they leave.
 pub const ABANDONED_PUBLISH_WAIT: Duration = Duration::from_secs(30);
-/// How long a request waits for work in a partition that it does not need. This covers an election.
+/// How long a channel waits for the consumer of a partitioned queue. This covers an election.
 pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);

@@ -34,6 +34,8 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 const CONNECT_DELAY_MAX: Duration = Duration::from_millis(250);
 /// After this long without output, the writer frees its buffers.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
+/// How long a connection that has ended keeps its slot while the end is being stored.
+const CLOSE_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn serve(
     gateway: Arc<GatewayState>,
@@ -133,12 +135,22 @@ async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened
             (false, None)
         }
     };
-    let close = async {
+    let mut close = Box::pin(async move {
+        let session = &mut opened.session;
         Box::pin(session.deliveries.close()).await;
         Box::pin(session.stored.close(discard_will, expiry_seconds)).await;
-    };
-    // The connection holds its slot meanwhile, so an outage must not delay each step in turn.
-    let _ = timeout(CLUSTER_TIMEOUT, close).await;
+    });
+    // In an outage, free the connection's slot for other namespaces and keep trying without it.
+    // Without a slot for that either, give up: the leader then treats the connection as lost.
+    if timeout(CLOSE_WAIT, &mut close).await.is_err()
+        && let Ok(slot) = Arc::clone(&gateway.closing_slots).try_acquire_owned()
+    {
+        let stopping = gateway.stopping.clone();
+        tokio::spawn(async move {
+            stopping.run_until_cancelled(close).await;
+            drop(slot);
+        });
+    }
 }
 
 /// Serves an open connection. Returns once the connection has ended and the client's last packets

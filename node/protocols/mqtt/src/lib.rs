@@ -29,6 +29,7 @@ pub use fault::Fault;
 use quorate_budget::node::SessionBudgets;
 use quorate_client::{BoxedIo, ClientBuilder, Random};
 use quorate_gateway::{Admission, Pauses};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -63,6 +64,8 @@ struct GatewayState {
     clients: Clients,
     budgets: SessionBudgets,
     pauses: Pauses,
+    /// Limits the ended connections that still try to store their end.
+    closing_slots: Arc<Semaphore>,
     random: Arc<dyn Random>,
     stopping: CancellationToken,
 }
@@ -79,6 +82,9 @@ impl Gateway {
             clients: Clients::new(Box::new(builder), config.logins_max),
             budgets: config.budgets,
             pauses: Pauses::start(),
+            closing_slots: Arc::new(Semaphore::new(
+                config.connections_max.min(Semaphore::MAX_PERMITS),
+            )),
             random,
             stopping: CancellationToken::new(),
         };

@@ -68,18 +68,21 @@ impl Channel {
 
     /// The channel's task: processes requests until the sender of `inbox` is dropped.
     pub(crate) async fn run(mut self, mut inbox: UnboundedReceiver<Command>) {
-        let served = self.serve(&mut inbox).await;
-        let flush = self
-            .shared
-            .unless_abandoned(ABANDONED_PUBLISH_WAIT, self.publisher.flush());
-        let flushed = Box::pin(flush).await.flatten();
+        let shared = Arc::clone(&self.shared);
+        let serve = async {
+            let served = self.serve(&mut inbox).await;
+            self.publisher.flush().await.and(served)
+        };
+        let served = shared
+            .unless_abandoned(ABANDONED_PUBLISH_WAIT, Box::pin(serve))
+            .await;
         self.transaction = None;
         let _ = Box::pin(
             self.shared
                 .unless_abandoned(ABANDONED_WAIT, self.consumers.close()),
         )
         .await;
-        if let Err(why) = flushed.and(served) {
+        if let Err(why) = served.flatten() {
             self.fail(why);
         }
         while let Some(command) = inbox.recv().await {
@@ -215,11 +218,7 @@ impl Channel {
     }
 
     async fn handle_method(&mut self, method: AMQPClass) -> Answer {
-        match method {
-            // STOMP turns the response to `channel.flow` into a receipt for the earlier settles.
-            AMQPClass::Channel(_) | AMQPClass::Tx(_) => self.consumers.await_settles().await,
-            _ => self.consumers.await_settles_unless_down().await,
-        }
+        let are_settles_applied = self.consumers.await_settles().await;
         match method {
             AMQPClass::Exchange(method) => self.topology.handle_exchange(method).await,
             AMQPClass::Queue(method) => self.topology.handle_queue(method).await,
@@ -235,6 +234,11 @@ impl Channel {
             // Like RabbitMQ, reject a request to pause the flow.
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) if !flow.active => {
                 Err(NOT_IMPLEMENTED.with("active=false"))
+            }
+            // STOMP turns the response into a receipt for the earlier settles.
+            AMQPClass::Channel(channel::AMQPMethod::Flow(_)) if !are_settles_applied => {
+                Err(PRECONDITION_FAILED
+                    .with("a partition does not answer, so its messages may be delivered again"))
             }
             AMQPClass::Channel(channel::AMQPMethod::Flow(_)) => {
                 Ok(Some(method!(Channel, channel::FlowOk { active: true })))

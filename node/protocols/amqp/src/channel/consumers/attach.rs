@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amq_protocol::protocol::basic::Consume;
 use amq_protocol::types::ShortString;
@@ -135,6 +136,7 @@ impl Consumers {
             rules,
             held: 0,
             is_dirty: false,
+            is_stuck: false,
             _share: share,
         };
         self.sources.insert(self.last_source, source);
@@ -155,9 +157,9 @@ impl Consumers {
         if source.held > 0 {
             source.session.set_credit(0);
             source.release_untaken();
-            let _ = timeout(OUTAGE_WAIT, source.session.retire()).await;
+            let _ = timeout(source.wait_limit(), source.session.retire()).await;
         }
-        self.await_settles_unless_down().await;
+        self.await_settles().await;
     }
 
     /// Detaches the sessions of cancelled consumers and of `basic.get`, once they hold no
@@ -171,7 +173,9 @@ impl Consumers {
         for (_, source) in self.sources.extract_if(.., is_over) {
             self.detaching.spawn(source.detach());
         }
-        while self.detaching.try_join_next().is_some() {}
+        while let Some(detached) = self.detaching.try_join_next() {
+            self.has_dropped_settles |= !matches!(detached, Ok(true));
+        }
     }
 
     /// Requeues everything that is unacknowledged.
@@ -277,13 +281,33 @@ impl Source {
         }
     }
 
-    /// Detaches the session. If that fails, the session times out.
-    async fn detach(self) {
+    /// How long to wait for the session. If the queue is partitioned, one partition may be down
+    /// while the others work, and must not block the channel.
+    fn wait_limit(&self) -> Duration {
+        match (self.session.partitions(), self.is_stuck) {
+            (0, _) => Duration::MAX,
+            (_, false) => OUTAGE_WAIT,
+            (_, true) => OUTAGE_WAIT / 20,
+        }
+    }
+
+    /// Returns whether the session's settles were applied in time.
+    pub(super) async fn await_settles(&mut self) -> bool {
+        if self.is_dirty {
+            self.is_stuck = (timeout(self.wait_limit(), self.session.settled()).await).is_err();
+            self.is_dirty = self.is_stuck;
+        }
+        !self.is_dirty
+    }
+
+    /// Ends the session, and returns whether its settles were applied. In a partition that is down,
+    /// the session expires instead.
+    async fn detach(mut self) -> bool {
         if self.is_dirty {
             self.session.set_credit(0);
-            drop(self.session.settled().await);
         }
-        // In a partition that is down, the session expires instead.
-        drop(timeout(OUTAGE_WAIT, self.session.detach()).await);
+        let is_applied = self.await_settles().await;
+        drop(timeout(self.wait_limit(), self.session.detach()).await);
+        is_applied
     }
 }

@@ -31,9 +31,9 @@ pub(super) struct Consumers {
     last_source: u64,
     /// The id of the source (consumer session) that delivered last, for round-robin delivery.
     served_last: u64,
-    detaching: JoinSet<()>,
-    /// Whether the last limited wait for settles timed out.
-    has_stuck_settles: bool,
+    detaching: JoinSet<bool>,
+    /// Whether a session has ended before its settles were applied.
+    has_dropped_settles: bool,
     /// The id of the source that consumes direct reply-to messages.
     replies: Option<u64>,
     /// Unacknowledged deliveries, by delivery tag.
@@ -70,6 +70,8 @@ struct Source {
     held: u32,
     /// Whether the session may have settles in flight.
     is_dirty: bool,
+    /// Whether the last wait for settles timed out.
+    is_stuck: bool,
     _share: OwnedSemaphorePermit,
 }
 
@@ -105,7 +107,7 @@ impl Consumers {
             last_source: 0,
             served_last: 0,
             detaching: JoinSet::new(),
-            has_stuck_settles: false,
+            has_dropped_settles: false,
             replies: None,
             unacked: BTreeMap::new(),
             last_tag: 0,

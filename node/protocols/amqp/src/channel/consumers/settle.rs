@@ -2,12 +2,10 @@
 
 use quorate_client::{Outcome, Transaction};
 use quorate_terms::limits::SETTLE_RANGES_MAX;
-use tokio::time::timeout;
 
 use super::{Consumers, Held};
 use crate::channel::request::Settlement;
 use crate::exception::{PRECONDITION_FAILED, Result};
-use crate::limits::OUTAGE_WAIT;
 
 const REJECTED: &str = "rejected";
 
@@ -86,24 +84,18 @@ impl Consumers {
     }
 
     /// Waits until all settles so far are applied, so that the next request sees their effect.
-    pub(crate) async fn await_settles(&mut self) {
+    /// Returns false if some are not, because their partition seems to be down.
+    pub(crate) async fn await_settles(&mut self) -> bool {
         self.acknowledge_written(self.shared.outbox.written_bytes());
         self.end_finished_sessions(false);
-        for source in self.sources.values_mut().filter(|it| it.is_dirty) {
-            drop(source.session.settled().await);
-            source.is_dirty = false;
+        let mut is_applied = true;
+        for source in self.sources.values_mut() {
+            is_applied &= source.await_settles().await;
         }
-        while self.detaching.join_next().await.is_some() {}
-    }
-
-    /// Like [`Self::await_settles`], for a request whose response promises nothing about them. A
-    /// settle in a partition that is down delays only the first such request for long.
-    pub(crate) async fn await_settles_unless_down(&mut self) {
-        let limit = match self.has_stuck_settles {
-            true => OUTAGE_WAIT / 20,
-            false => OUTAGE_WAIT,
-        };
-        self.has_stuck_settles = timeout(limit, self.await_settles()).await.is_err();
+        while let Some(detached) = self.detaching.join_next().await {
+            self.has_dropped_settles |= !matches!(detached, Ok(true));
+        }
+        is_applied && !self.has_dropped_settles
     }
 
     pub(crate) fn has_deferred_ack_or_reject(&self) -> bool {
