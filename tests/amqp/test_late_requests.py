@@ -12,6 +12,7 @@ from harness.broker import running
 from harness.client import Client, unique
 from harness.mqtt import letters
 from harness.mqtt_packets import Message, encode_connect, publish_head
+from harness.stomp import RefusedError, Stomp
 from harness.wire import Wire, method, publish
 
 KEPT = {"clean": False, "session_expiry": 3600}
@@ -237,3 +238,16 @@ def test_the_connections_of_clients_that_leave_during_an_outage_end(mqtt):
             device.disconnect()
             assert "has left" in wire.expect(Channel.Close).reply_text
             assert wire.input.read() == b""
+
+
+def test_stomp_gives_no_receipt_for_an_acknowledgement_whose_lease_has_expired(trio, follower, name):
+    leader = trio.leader()
+    leader.cli("queue", "create", name, "--lease", "1s")
+    leader.cli("publish", name, "a")
+    with closing(Stomp(follower.stomp_port)) as worker:
+        worker.subscribe(f"/amq/queue/{name}", ack="client-individual")
+        [first] = worker.receive()
+        with frozen(follower):
+            time.sleep(3)
+        with pytest.raises(RefusedError, match="delivered again"):
+            worker.call("ACK", id=first.headers["ack"])

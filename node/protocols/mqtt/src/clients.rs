@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use quorate_client::{Client, ClientBuilder};
 use quorate_gateway::Credentials;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::fault::{Fault, Result};
 use crate::limits::CLUSTER_TIMEOUT;
@@ -47,6 +47,8 @@ pub(crate) struct Clients {
     connections: Arc<Semaphore>,
     builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>,
     pool: Mutex<Pool>,
+    /// Notified when a login is refused because of the limit.
+    pub(crate) exhausted: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -63,6 +65,7 @@ impl Clients {
             connections: Arc::new(Semaphore::new(limit)),
             builder,
             pool: Mutex::default(),
+            exhausted: Arc::default(),
         }
     }
 
@@ -86,6 +89,7 @@ impl Clients {
         let connection = Arc::clone(&self.connections)
             .try_acquire_owned()
             .map_err(|_| {
+                self.exhausted.notify_waiters();
                 Fault::new(
                     Code::SERVER_BUSY,
                     "the node has its limit of different logins",

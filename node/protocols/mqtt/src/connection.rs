@@ -146,8 +146,15 @@ async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened
         && let Ok(slot) = Arc::clone(&gateway.closing_slots).try_acquire_owned()
     {
         let stopping = gateway.stopping.clone();
+        let logins_exhausted = Arc::clone(&gateway.clients.exhausted).notified_owned();
         tokio::spawn(async move {
-            stopping.run_until_cancelled(close).await;
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => {}
+                // The attempt holds a login, which a new connection needs more.
+                () = logins_exhausted => {}
+                () = close => {}
+            }
             drop(slot);
         });
     }

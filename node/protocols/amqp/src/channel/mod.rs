@@ -218,7 +218,14 @@ impl Channel {
     }
 
     async fn handle_method(&mut self, method: AMQPClass) -> Answer {
-        let are_settles_applied = self.consumers.await_settles().await;
+        self.consumers.await_settles().await;
+        // STOMP's receipts cover earlier settles, and come from `channel.flow`. A commit fails
+        // first, since its receipt would otherwise fail after it has taken effect.
+        if self.shared.outbox.has_encoder()
+            && matches!(method, AMQPClass::Channel(_) | AMQPClass::Tx(_))
+        {
+            self.consumers.check_settles()?;
+        }
         match method {
             AMQPClass::Exchange(method) => self.topology.handle_exchange(method).await,
             AMQPClass::Queue(method) => self.topology.handle_queue(method).await,
@@ -234,11 +241,6 @@ impl Channel {
             // Like RabbitMQ, reject a request to pause the flow.
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) if !flow.active => {
                 Err(NOT_IMPLEMENTED.with("active=false"))
-            }
-            // STOMP turns the response into a receipt for the earlier settles.
-            AMQPClass::Channel(channel::AMQPMethod::Flow(_)) if !are_settles_applied => {
-                Err(PRECONDITION_FAILED
-                    .with("a partition does not answer, so its messages may be delivered again"))
             }
             AMQPClass::Channel(channel::AMQPMethod::Flow(_)) => {
                 Ok(Some(method!(Channel, channel::FlowOk { active: true })))

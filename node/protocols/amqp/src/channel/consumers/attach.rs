@@ -291,13 +291,15 @@ impl Source {
         }
     }
 
-    /// Returns whether the session's settles were applied in time.
+    /// Returns whether the session's settles were applied in time. Each refusal is reported once.
     pub(super) async fn await_settles(&mut self) -> bool {
-        if self.is_dirty {
-            self.is_stuck = (timeout(self.wait_limit(), self.session.settled()).await).is_err();
-            self.is_dirty = self.is_stuck;
+        if !self.is_dirty {
+            return true;
         }
-        !self.is_dirty
+        let settled = timeout(self.wait_limit(), self.session.settled()).await;
+        self.is_stuck = settled.is_err();
+        self.is_dirty = self.is_stuck;
+        settled.is_ok_and(|failures| failures.unwrap_or_default().is_empty())
     }
 
     /// Ends the session, and returns whether its settles were applied. In a partition that is down,

@@ -277,8 +277,7 @@ impl Consumers {
             }
             source.refresh_rules(&self.shared, now);
             source.session.extend_untaken();
-            // Discard failed settles, which AMQP has no way to report.
-            drop(source.session.failures());
+            self.has_dropped_settles |= !source.session.failures().is_empty();
         }
         Ok(())
     }

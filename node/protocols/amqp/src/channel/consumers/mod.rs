@@ -32,7 +32,7 @@ pub(super) struct Consumers {
     /// The id of the source (consumer session) that delivered last, for round-robin delivery.
     served_last: u64,
     detaching: JoinSet<bool>,
-    /// Whether a session has ended before its settles were applied.
+    /// Whether a settle was refused, or was not applied in time.
     has_dropped_settles: bool,
     /// The id of the source that consumes direct reply-to messages.
     replies: Option<u64>,

@@ -84,18 +84,26 @@ impl Consumers {
     }
 
     /// Waits until all settles so far are applied, so that the next request sees their effect.
-    /// Returns false if some are not, because their partition seems to be down.
-    pub(crate) async fn await_settles(&mut self) -> bool {
+    /// Stops waiting for a partition that seems to be down; see [`Self::check_settles`].
+    pub(crate) async fn await_settles(&mut self) {
         self.acknowledge_written(self.shared.outbox.written_bytes());
         self.end_finished_sessions(false);
-        let mut is_applied = true;
         for source in self.sources.values_mut() {
-            is_applied &= source.await_settles().await;
+            self.has_dropped_settles |= !source.await_settles().await;
         }
         while let Some(detached) = self.detaching.join_next().await {
             self.has_dropped_settles |= !matches!(detached, Ok(true));
         }
-        is_applied && !self.has_dropped_settles
+    }
+
+    /// Fails if a settle was refused, or was not applied in time.
+    pub(crate) fn check_settles(&self) -> Result {
+        match self.has_dropped_settles {
+            true => Err(PRECONDITION_FAILED.with(
+                "an acknowledgement was not stored in time, so its message may be delivered again",
+            )),
+            false => Ok(()),
+        }
     }
 
     pub(crate) fn has_deferred_ack_or_reject(&self) -> bool {
