@@ -151,6 +151,11 @@ def test_requests_on_another_channel_do_not_keep_stalled_messages_alive():
             while True:
                 wire.send(request * 1000)
 
+    def read_close(wire):
+        # The deletions that have waited too long are refused first.
+        assert wire.expect(Channel.Close).reply_code == 406
+        return wire.expect(Connection.Close)
+
     # This reserve leaves no disk space for the spool.
     disk = shutil.disk_usage(tempfile.gettempdir())
     reserve_mib = (disk.free + disk.total) // 2 >> 20
@@ -161,13 +166,12 @@ def test_requests_on_another_channel_do_not_keep_stalled_messages_alive():
         header = Header(2, len(LARGE), BasicProperties()).marshal()
         wire.send(method(Basic.Publish(routing_key=TOPIC), 2) + header + framed(3, bytes(5000), 2))
         threading.Thread(target=flood, args=[wire], daemon=True).start()
+        closed = stack.enter_context(ThreadPoolExecutor(1)).submit(read_close, wire)
 
         def is_ended():
             # Each of these is ended too, but the next keeps the memory scarce.
             stall([amqp(node, stack)], 200_000)
-            return select.select([wire.socket], [], [], 0)[0]
+            return closed.done()
 
         until("the end of the connection", is_ended)
-        # The deletions that are still waiting are refused first.
-        assert wire.expect(Channel.Close).reply_code == 406
-        assert wire.expect(Connection.Close).reply_code == 506
+        assert closed.result().reply_code == 506
