@@ -5,7 +5,10 @@ set -euo pipefail
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${bench%/*} runs=3 seconds=10
 page=$root/docs/performance.md
-sections=(rate queue transact storage idle compare latency workflow compression small amqp mqtt kafka clients workflows outbox http alone)
+sections=(
+    kafka workflow compare latency rate queue transact storage compression schemas small
+    amqp mqtt clients workflows outbox http alone idle
+)
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
@@ -63,8 +66,10 @@ measure() {
     # Three JVMs on few cores are slow to compile their code.
     kafka) "$bench/kafka.sh" "${timing[@]}" --warmup 20 ;;
     workflow) DEPTHS=128 "$bench/workflow.sh" "${timing[@]}" ;;
-    rate | queue | transact | storage) "$bench/scale.sh" --only "$1" --mbit 2 "${timing[@]}" ;;
+    rate | queue | transact) "$bench/scale.sh" --only "$1" --mbit 2 "${timing[@]}" ;;
+    storage) repeat "$bench/scale.sh" --only storage ;;
     compression) "$bench/scale.sh" --only compression --mbit 100 "${timing[@]}" ;;
+    schemas) ROWS='publish-json validate-json' "$bench/pair.sh" "$QUORATE" "${timing[@]}" ;;
     small) repeat "$bench/small.sh" --seconds "$seconds" ;;
     clients) "$bench/clients/run.sh" "${timing[@]}" ;;
     workflows) "$bench/clients/workflows.sh" "${timing[@]}" ;;

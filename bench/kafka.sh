@@ -20,7 +20,7 @@ usage: [VARIABLE=VALUE…] bench/kafka.sh [OPTION…]
 
 --runs N     measurements per row and system [3]
 --seconds N  length of a measurement [3]
---warmup N   seconds of each load before a cluster is measured [8]
+--warmup N   seconds of each load before Apache Kafka is measured [8]
 --window N   unconfirmed messages [8192]
 
 QUORATE     server binary [target/release/quorate]
@@ -86,9 +86,10 @@ load() {
 
 # A small window makes many requests, which is what the JVM needs to compile their code, and writes little.
 warm_up() {
-    local load
+    local load duration=1
+    [[ $1 != kafka* ]] || duration=$warmup
     for load in "${loads[@]}"; do
-        [[ $load == kill-leader ]] || load "$1" "$load" "warm-$load" "$warmup" 16 >/dev/null || return
+        [[ $load == kill-leader ]] || load "$1" "$load" "warm-$load" "$duration" 16 >/dev/null || return
     done
 }
 

@@ -4,7 +4,7 @@ set -uo pipefail
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 quorate=${QUORATE:-$bench/../target/release/quorate}
-runs=3 seconds=5 brokers=(quorate rabbitmq nats) loads=(250 1000 2000 4000 8000 16000 32000 64000)
+runs=3 seconds=5 brokers=(quorate rabbitmq nats) loads=(250 1000 4000 16000 32000 64000)
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"

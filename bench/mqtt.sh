@@ -37,7 +37,11 @@ for run in $(seq "$runs"); do
         stop "$system"
         sync
     done
+    start quorate && load quorate idle >>"$scratch/idle" || exit 1
+    stop quorate
 done
 jq -L "$bench" -rs -f "$bench/amqp/table.jq" "$results"
 echo
-start quorate && load quorate idle
+jq -L "$bench" -rs 'include "figures";
+    (["Idle sessions", "% of a core on the leader", "MiB on the leader"] | row, (map("---") | row)),
+    ([(.[0].sessions | thousands), (map(.percent), map(.mib) | cell)] | row)' "$scratch/idle"

@@ -9,7 +9,7 @@ def figures:
    elif .row == "transact-2000" then { "commit p50, µs": .commit_us.p50, "p99, µs": .commit_us.p99 }
    elif .row == "pipeline" then { "msgs/s": .msgs_per_second, "end to end p99, µs": .end_to_end_us.p99 }
    else { "msgs/s": .msgs_per_second } end)
-  + (if .cpu_us then { "CPU s a million": .cpu_us } else {} end);
+  + (if .cpu_us then { "CPU, µs/message": .cpu_us } else {} end);
 
 $ARGS.positional as $names
 | (["work", "figure"] + $names + [$names[1:][] | "\(.) : \($names[0])"] | row, (map("---") | row)),

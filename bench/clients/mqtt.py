@@ -116,9 +116,7 @@ async def idle(options: argparse.Namespace) -> None:
         await asyncio.sleep(WARMUP_SECONDS)
         share = max(await cores_used(options.pids, 2 * options.seconds))
         memory = max(map(anonymous_mib, options.pids))
-        print(
-            f"{subscribed:,} idle sessions use {100 * share:.1f} % of a core and {memory} MiB on the leader."
-        )
+        print(json.dumps({"sessions": subscribed, "percent": 100 * share, "mib": memory}))
         for task in sessions:
             task.cancel()
 

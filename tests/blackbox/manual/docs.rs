@@ -50,7 +50,7 @@ const TESTED_PREFIXES: [&str; 11] = [
 /// Commands that are run manually because they take half an hour or more, or need other brokers.
 /// The file paired with each must exist.
 const MANUAL_COMMANDS: [(&str, &str); 5] = [
-    ("bench/all.sh --runs 2", "bench/all.sh"),
+    ("bench/all.sh", "bench/all.sh"),
     (
         "curl http://127.0.0.1:7402/readyz",
         "tests/blackbox/replication/leadership.rs",
