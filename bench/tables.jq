@@ -51,7 +51,7 @@ def good($source; $row; $broker):
     | row;
   def head($first; $more):
     ([$first] + $peers + [$compared[] | "quorate : \(.)"] + $more) | row, (map("---") | row);
-  ($peers | index("quorate") != null) as $check
+  any($lines[]; .source == "bench") as $check
 | head("Workload"; if $check then ["`quorate bench`"] else [] end),
   (figures[] as $f | table([$f]; figure($f.of); $check)),
   "",

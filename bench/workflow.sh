@@ -31,10 +31,10 @@ END
 # settings SYSTEM ROW: the levels of concurrency to try; 0 if the row has only one, nothing if the system lacks the row.
 settings() {
     case $1/$2 in
-    postgres/transact) echo "${CLIENTS:-8 16 32 64}" ;;
-    postgres/transact-batched) echo "${CLIENTS:-4 8 16}" ;;
-    rabbitmq/transact) echo "${CLIENTS:-32 128 256}" ;;
-    rabbitmq/transact-batched) echo "${CLIENTS:-8 32 64}" ;;
+    postgres/transact) echo "${CLIENTS:-16 32 64}" ;;
+    postgres/transact-batched) echo "${CLIENTS:-8 16 32}" ;;
+    rabbitmq/transact) echo "${CLIENTS:-128 256}" ;;
+    rabbitmq/transact-batched) echo "${CLIENTS:-32 64}" ;;
     rabbitmq/pipeline | rabbitmq/single) echo 0 ;;
     postgres/* | rabbitmq/* | */transact-batched) ;;
     */transact | */transact-keyed) echo "${DEPTHS:-32 128}" ;;
