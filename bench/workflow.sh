@@ -32,7 +32,7 @@ END
 settings() {
     case $1/$2 in
     postgres/transact) echo "${CLIENTS:-16 32 64}" ;;
-    postgres/transact-batched) echo "${CLIENTS:-8 16 32}" ;;
+    postgres/transact-batched) echo "${CLIENTS:-8 16}" ;;
     rabbitmq/transact) echo "${CLIENTS:-128 256}" ;;
     rabbitmq/transact-batched) echo "${CLIENTS:-32 64}" ;;
     rabbitmq/pipeline | rabbitmq/single) echo 0 ;;
