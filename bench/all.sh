@@ -6,7 +6,7 @@ bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${bench%/*} runs=3 seconds=10
 page=$root/docs/performance.md
 sections=(
-    kafka workflow compare latency rate queue transact storage compression schemas small
+    kafka workflow compare latency rate queue transact storage compression schemas
     amqp mqtt clients workflows outbox http alone idle
 )
 
@@ -34,7 +34,7 @@ check_requirements() {
     missing=$(
         ((EUID == 0)) || echo root
         rabbitmq_needs && nats_needs && postgres_needs && kafka_needs
-        for program in cc curl gnuplot ip jq node perf pgrep python3 valgrind wrk; do
+        for program in cc curl gnuplot ip jq node pgrep python3 wrk; do
             command -v $program >/dev/null || echo $program
         done
     )
@@ -70,7 +70,6 @@ measure() {
     storage) repeat "$bench/scale.sh" --only storage ;;
     compression) "$bench/scale.sh" --only compression --mbit 100 "${timing[@]}" ;;
     schemas) ROWS='publish-json validate-json' "$bench/pair.sh" "$QUORATE" "${timing[@]}" ;;
-    small) repeat "$bench/small.sh" --seconds "$seconds" ;;
     clients) "$bench/clients/run.sh" "${timing[@]}" ;;
     workflows) "$bench/clients/workflows.sh" "${timing[@]}" ;;
     outbox) repeat "$bench/clients/outbox.sh" --seconds "$seconds" ;;
@@ -86,7 +85,7 @@ setup() {
 | Machine | $(nproc) cores of $(sed -n 's/^model name\s*: //p' /proc/cpuinfo | head -n 1), Linux $(uname -r | cut -d . -f 1,2) |
 | Brokers | RabbitMQ $(rabbitmq_version), Kafka $(kafka_version), PostgreSQL $(postgres_version), NATS $(nats-server --version | sed 's/.*v//') |
 | Clients | $(python3 --version), Node.js $(node --version | tr -d v) |
-| Runs | $runs of $seconds s for each figure, unless stated otherwise |
+| Runs | $runs for each figure, of $seconds s unless the amount of work is fixed |
 END
 }
 
