@@ -62,7 +62,8 @@ repeat() {
 measure() {
     local timing=(--runs "$runs" --seconds "$seconds")
     case $1 in
-    compare | latency | amqp | mqtt | http) "$bench/$1.sh" "${timing[@]}" ;;
+    compare) CROSS_CHECK=0 "$bench/compare.sh" "${timing[@]}" ;;
+    latency | amqp | mqtt | http) "$bench/$1.sh" "${timing[@]}" ;;
     # Three JVMs on few cores are slow to compile their code.
     kafka) "$bench/kafka.sh" "${timing[@]}" --warmup 20 ;;
     workflow) DEPTHS=128 "$bench/workflow.sh" "${timing[@]}" ;;

@@ -8,7 +8,7 @@ usage: bench/compare.sh [--runs 5] [--seconds 10] [--peers quorate,rabbitmq,nats
 
 ROW: $(printf '%s ' "${rows[@]}")
 Works below \${TMPDIR:-/var/tmp}, which should be on a real disk. QUORATE names another binary than target/release/quorate.
-RIVALS names an existing build of bench/rivals. CROSS_CHECK=1 repeats each row with \`quorate bench\`.
+RIVALS names an existing build of bench/rivals. CROSS_CHECK=0 does not repeat the rows with \`quorate bench\`.
 END
 }
 
@@ -172,7 +172,7 @@ measure() {
         record "$broker" "$row" "$run" rivals "$generator" "${arguments[@]}" --broker "$broker" \
             --nodes "$("${broker}_nodes")" --pids "$(pids "$broker")" --seconds "$seconds" --limit "$limit"
         sleep 1
-        read -ra arguments < <([[ $broker == quorate && -n ${CROSS_CHECK:-} ]] && cross_check_arguments "$row")
+        read -ra arguments < <([[ $broker == quorate && ${CROSS_CHECK:-1} != 0 ]] && cross_check_arguments "$row")
         if ((${#arguments[@]})); then
             record "$broker" "$row" "$run" bench "$quorate" bench "${arguments[@]}" --seconds "$seconds" \
                 --endpoint "$(quorate_endpoints)" -o json
